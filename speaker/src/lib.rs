@@ -1,4 +1,4 @@
-//! Decides which node announces an address, and announces it.
+//! Decides which node announces a VIP, and announces it.
 //!
 //! ```text
 //!                 run            the loop: passes values between the parts below

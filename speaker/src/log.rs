@@ -36,7 +36,7 @@ impl<C: Ord> AddressLog<C> {
         self.waiting.entry(cause).or_default().insert(address);
     }
 
-    /// What is to be logged now.
+    /// Takes the pending IPs by cause, unless the last log line is too recent.
     pub(crate) fn due(&mut self, now: Duration) -> BTreeMap<C, BTreeSet<IpAddr>> {
         let early = |last| now.saturating_sub(last) < ADDRESS_LOG_INTERVAL;
         if self.waiting.is_empty() || self.last.is_some_and(early) {
@@ -69,7 +69,7 @@ impl<K: Ord> RateLimit<K> {
     }
 }
 
-/// Addresses as a line names them: `192.0.2.1, 192.0.2.2 and 7 more`.
+/// Formats an abridged list of IPs for the log: `192.0.2.1, 192.0.2.2 and 7 more`.
 pub(crate) struct Abridged<'a>(pub(crate) &'a BTreeSet<IpAddr>);
 
 impl fmt::Display for Abridged<'_> {

@@ -1,5 +1,5 @@
-//! What a member tells the others about how well it serves. It travels behind the link states, which are repeated until they are
-//! acknowledged, and it counts while its member is live.
+//! A member's report to the others on how well it can serve traffic. The report is appended to the link states, which are resent until
+//! acknowledged, and is valid while the member is live.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,7 +12,8 @@ use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 
 /// The version of the encoding.
 const VERSION: u8 = 1;
-/// The most routers that fit in a report. Other members do not learn of further sessions, and so withdraw no route because of them.
+/// The maximum number of routers that fit in a report. Other members do not learn of further sessions, and so withdraw no route
+/// because of them.
 const MAX_ROUTERS: usize = 16;
 
 /// The reports of the other live members. Those of older versions send none.

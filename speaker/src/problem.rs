@@ -1,6 +1,6 @@
 //! Problems with a node's announcements, as values. They become sentences only where a person reads them.
 //!
-//! Each says what it concerns, what is wrong, what follows from it, and what to do.
+//! Each message names the object, the fault, its effect and the fix.
 
 use std::fmt;
 use std::io;
@@ -18,19 +18,19 @@ pub enum Rejected {
     /// Not a datagram of this version.
     #[error("they are not from this version of ferrolb")]
     Malformed,
-    /// Its sender is not a known member.
+    /// The sender is not a known member.
     #[error("their sender is not a known member")]
     Stranger,
-    /// It carries our own name.
+    /// The datagram names this node as its sender.
     #[error("they are its own, or another node has its name")]
     Own,
-    /// The key differs, or somebody changed it.
+    /// The datagram was sealed with another key, or was modified.
     #[error("they were made with another key. Give all nodes the same key file")]
     Forged,
-    /// It was received before.
+    /// The datagram was received before.
     #[error("they were received before")]
     Replayed,
-    /// Its sender has not answered our challenge yet.
+    /// The sender has not answered this node's challenge yet.
     #[error("their sender has yet to answer a challenge")]
     Unproven,
 }
@@ -67,19 +67,19 @@ impl From<&io::Error> for BindFailure {
     }
 }
 
-/// One problem. The names of the variants are part of the JSON status and of metrics.
+/// A speaker problem. The names of the variants are part of the JSON status and of metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
-    /// The node cannot answer ARP and neighbour discovery on an interface.
+    /// The node cannot answer ARP and NDP on an interface.
     NoArp {
         /// The interface.
         interface: String,
-        /// Why.
+        /// Why the packet socket could not be opened.
         cause: Cause,
     },
     /// Nodes whose agent is away cannot be pinged.
     NoPing(Cause),
-    /// No address of this node is known.
+    /// This node's IP is unknown.
     NoMemberAddress {
         /// This node.
         node: String,
@@ -90,62 +90,62 @@ pub enum Problem {
         address: IpAddr,
         /// The UDP port.
         port: u16,
-        /// Why.
+        /// Why the port could not be bound.
         cause: BindFailure,
     },
-    /// Two or more members are said to listen on one address.
+    /// Two or more members are listed with the same IP.
     OneAddress {
-        /// The address.
+        /// The shared IP.
         address: IpAddr,
-        /// The members.
+        /// The members that share the IP.
         members: Vec<String>,
     },
     /// These members listen in the other address family.
     OtherFamily {
         /// This node.
         node: String,
-        /// The members.
+        /// The members in the other IP family.
         members: Vec<String>,
     },
-    /// None of the other members is heard.
+    /// No messages arrive from any other member.
     Alone {
         /// This node.
         node: String,
         /// The other members.
         members: Vec<String>,
-        /// The UDP port on which members talk.
+        /// The UDP port for member traffic.
         port: u16,
     },
-    /// A partial partition: some members are alive, but what they send does not arrive.
+    /// A partial partition: some members are alive, but their messages do not reach this node.
     Apart {
         /// This node.
         node: String,
-        /// These members.
+        /// The members whose messages are lost.
         members: Vec<String>,
-        /// The UDP port on which members talk.
+        /// The UDP port for member traffic.
         port: u16,
     },
-    /// Some members are alive, but what this node sends does not arrive there.
+    /// Some members are alive, but do not receive this node's messages.
     Missed {
         /// This node.
         node: String,
-        /// These members.
+        /// The members that miss this node's messages.
         members: Vec<String>,
-        /// The UDP port on which members talk.
+        /// The UDP port for member traffic.
         port: u16,
     },
-    /// The key was exchanged, and some members still use the previous one.
+    /// The key was rotated, and some members still use the previous one.
     OldKey {
         /// This node.
         node: String,
-        /// These members.
+        /// The members that use the previous key.
         members: Vec<String>,
     },
-    /// A send failure: the other members do not hear this node.
+    /// A send failure: this node's messages reach no other member.
     Mute {
         /// This node.
         node: String,
-        /// The UDP port on which members talk.
+        /// The UDP port for member traffic.
         port: u16,
     },
     /// A receive failure: nothing arrives at this node from the network.
@@ -153,71 +153,71 @@ pub enum Problem {
         /// This node.
         node: String,
     },
-    /// The interface through which the members talk is down.
+    /// The interface for member traffic is down.
     NoCarrier {
         /// The interface.
         interface: String,
     },
-    /// An interface has a carrier and reaches less than other members do on its LAN.
+    /// An interface has a carrier, but worse reachability on its LAN than other members have.
     CutOff {
         /// The interface.
         interface: String,
-        /// These members.
+        /// The members with better reachability.
         members: Vec<String>,
     },
     /// Members that were on the LAN of an interface no longer answer there, and nothing shows which side is cut off.
     SplitLan {
         /// The interface.
         interface: String,
-        /// These members.
+        /// The members that no longer answer.
         members: Vec<String>,
     },
     /// Datagrams from an address are dropped.
     Dropped {
-        /// The sender's address.
+        /// The datagrams' source IP.
         from: IpAddr,
-        /// The member at that address.
+        /// The member with the source IP, if any.
         member: Option<String>,
-        /// Why.
+        /// Why the datagrams are dropped.
         why: Rejected,
     },
     /// This node is late so often that it raised its local health multiplier.
     Slow {
         /// This node.
         node: String,
-        /// How many times longer than usual it may be silent.
+        /// How many times longer than usual this node may be silent.
         multiplier: u8,
-        /// How long its addresses may stay unanswered if it fails, in milliseconds.
+        /// How long this node's VIPs may go unanswered if it fails, in milliseconds.
         failover_ms: u64,
     },
-    /// The proxy beside this node does not serve.
+    /// The other service proxy on this node is not serving traffic.
     Unserved {
         /// This node.
         node: String,
     },
-    /// An interface of this node has the address of a Service, so the kernel answers for it.
+    /// A VIP is assigned to one of this node's interfaces, so the kernel answers for it.
     Carried {
-        /// The address.
+        /// The VIP.
         address: IpAddr,
-        /// The length of its prefix there.
+        /// The VIP's prefix length on the interface.
         prefix: u8,
         /// The interface.
         interface: String,
         /// The node that announces the address, if any does.
         announcer: Option<String>,
     },
-    /// The kernel answers ARP for addresses of Services that an interface has for another proxy.
+    /// The kernel answers ARP for Service IPs that another proxy has put on an interface.
     KernelAnswers {
-        /// One of them.
+        /// One of the affected Service IPs.
         address: IpAddr,
         /// The interface.
         interface: String,
     },
-    /// A member sent a number that was refused.
+    /// A member sent an out-of-range incarnation, epoch or version.
     Leap {
         /// The sender.
         member: String,
-        /// Which number it is, as a noun.
+        /// The name of the rejected counter, as a noun phrase.
         field: String,
         /// The value that was sent.
         said: u64,
@@ -227,7 +227,7 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// Which problem it is, in one word.
+    /// The problem's kind, in one word.
     pub fn name(&self) -> &'static str {
         match self {
             Self::NoArp { .. } => kinds::NO_ARP,
@@ -254,7 +254,7 @@ impl Problem {
         }
     }
 
-    /// What it concerns: an interface, a node, an address.
+    /// The affected object: an interface, a node or an IP.
     pub fn object(&self) -> String {
         match self {
             Self::NoArp { interface, .. }

@@ -1,4 +1,4 @@
-//! Whether this node serves the traffic of an address. That is a condition of every kind of announcement. Pure.
+//! Whether this node serves the traffic of a VIP. That is a condition of every kind of announcement. Pure.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,16 +12,16 @@ use ferrolb_api::view::{Service, TrafficPolicy};
 use crate::peers::Reach;
 use crate::state::State;
 
-/// What is known about this node besides the objects.
+/// Facts about this node that do not come from Kubernetes objects.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalNode<'a> {
-    /// Its name.
+    /// This node's name.
     pub name: &'a str,
-    /// Somebody listed it as a member, so it exists without a Node object.
+    /// The node is in the static member list, so it needs no Node object.
     pub listed: bool,
-    /// The label that excludes a Node from load balancers does not count.
+    /// Ignore the label that excludes a Node from load balancers.
     pub ignore_exclusion: bool,
-    /// The addresses that the proxy has programmed. `None`: another proxy is in use, and there is nothing to ask.
+    /// The VIPs that the proxy has programmed. `None`: another proxy is in use, and there is nothing to ask.
     pub programmed: Option<&'a BTreeSet<IpAddr>>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn own_labels(state: &State) -> Labels {
         .map_or_else(|| by_name(state.me()), |node| node.labels.clone())
 }
 
-/// A load-balancer address as BGP needs it. A router has other ways than this node, so without an endpoint there is no route.
+/// Builds the BGP candidate for a load-balancer IP. Without an endpoint there is no route, because the router has other paths.
 pub(crate) fn candidate(state: &State, local: LocalNode<'_>, address: IpAddr) -> Option<Candidate> {
     let services = Vec::from_iter(state.balanced(address).cloned());
     let found = services.first().and_then(|_| state.pool(address))?;
@@ -95,8 +95,8 @@ pub(crate) fn candidate(state: &State, local: LocalNode<'_>, address: IpAddr) ->
     })
 }
 
-/// Whether this node has an endpoint for the address, if it needs one, and another proxy has had time to serve it. With the policy
-/// Cluster it needs none: without endpoints it refuses clients, which is better than silence.
+/// Checks that this node has an endpoint for the VIP, if required, and that another proxy has had time to serve it.
+/// `externalTrafficPolicy: Cluster` requires none: rejecting clients is better than not answering.
 pub(crate) fn endpoints(state: &State, me: &str, address: IpAddr) -> Result<(), Reason> {
     let serves = |service: &Service| {
         service.external_policy == TrafficPolicy::Cluster
@@ -111,8 +111,8 @@ pub(crate) fn endpoints(state: &State, me: &str, address: IpAddr) -> Result<(), 
     Ok(())
 }
 
-/// False if this node would lose clients of an address, by what only it has observed: the results of its readiness probes, and `reach` for
-/// the node of each endpoint.
+/// Whether this node reaches a VIP's endpoints, judged only by its own observations: its readiness probes, and `reach` for each
+/// endpoint's node.
 pub(crate) fn reaches_endpoints(
     state: &State,
     address: IpAddr,
@@ -155,12 +155,12 @@ pub(crate) fn reaches_endpoints(
     })
 }
 
-/// Whether our proxy has programmed the address, if it runs.
+/// Whether our proxy has programmed the VIP, if it runs.
 pub(crate) fn is_programmed(local: LocalNode<'_>, address: IpAddr) -> bool {
     local.programmed.is_none_or(|all| all.contains(&address))
 }
 
-/// The health check node ports of those Services on an address that have a ready endpoint on this node.
+/// The health check node ports of those Services on a VIP that have a ready endpoint on this node.
 pub(crate) fn health_ports(state: &State, me: &str, address: IpAddr) -> Vec<u16> {
     let is_ready_here = |service: &&Service| {
         let mut endpoints = state.endpoints(service);

@@ -12,38 +12,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
 
-/// Everything at one moment except the addresses, which are reported one by one when they change.
+/// The speaker's status at one moment, excluding the VIPs, which are reported individually when they change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// This node.
     pub node: String,
-    /// Whether it knows the other nodes' claims.
+    /// Whether this node knows the other nodes' claims.
     pub settled: bool,
-    /// Whether more than half of the known nodes are alive in its view.
+    /// Whether this node sees more than half of the known nodes as alive.
     pub majority: bool,
-    /// The member that places addresses and may serve as the elected member for other work.
+    /// The member that places VIPs and may serve as the elected member for other work.
     pub placer: Option<String>,
     /// All known nodes, by name.
     pub members: Vec<Member>,
-    /// What is wrong with this node's announcements.
+    /// Problems with this node's announcements.
     pub problems: Vec<Problem>,
-    /// What works less well than it could.
+    /// Degradations that do not stop any VIP from being served.
     #[serde(default)]
     pub notes: Vec<Note>,
-    /// How many addresses this node announces.
+    /// How many VIPs this node announces.
     #[serde(default)]
     pub announced: usize,
-    /// Counters since its start.
+    /// Counters since the speaker started.
     pub counters: Counters,
-    /// What this node's interfaces and routes reserve. It is for allocators, not for the status.
+    /// The IPs reserved by this node's interfaces and routes. Used by allocators, not shown in the status.
     #[serde(skip)]
     pub reserved: Arc<Reserved>,
-    /// The ways to the other members, for the proxy. `None`: not known yet.
+    /// The layer-2 paths to the other members, for the proxy. `None`: not known yet.
     #[serde(skip)]
     pub lans: Option<Arc<Lans>>,
 }
 
-/// Why ARP must stand in for the hellos of some members. It is no problem: their addresses are served.
+/// Why ARP is used instead of hellos for some members. Not a problem, because their VIPs are still served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Note {
     /// These members run a version that has no hellos.
@@ -52,7 +52,7 @@ pub enum Note {
     NoHellos {
         /// The interface.
         interface: String,
-        /// The members.
+        /// The members whose hellos are missing.
         members: Vec<String>,
     },
 }
@@ -63,63 +63,63 @@ pub type Reserved = BTreeMap<IpAddr, Owner>;
 /// A known node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Name.
+    /// The member's node name.
     pub name: String,
-    /// Its listening address. `None`: not known.
+    /// The IP on which the member listens. `None`: not known.
     pub address: Option<IpAddr>,
-    /// Its status in this node's view.
+    /// The member's status in this node's view.
     pub status: Status,
-    /// Whether it knows the other nodes' claims.
+    /// Whether the member knows the other nodes' claims.
     pub settled: bool,
-    /// How many times longer than usual it may be silent before it counts as dead: 1 unless it is often late.
+    /// How many times longer than usual the member may be silent before it is declared dead: 1 unless it is often late.
     pub multiplier: u8,
-    /// It is being drained: others take over its addresses if they can.
+    /// The member is draining: others take over its VIPs if they can.
     #[serde(default)]
     pub draining: bool,
-    /// Its incarnation: its wall clock in milliseconds when it started.
+    /// The member's incarnation, which starts at its wall clock in milliseconds.
     pub incarnation: u64,
-    /// How many addresses it may announce.
+    /// How many VIPs the member may announce.
     pub eligible: usize,
 }
 
 /// The status of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Status {
-    /// Never heard.
+    /// The member has never been seen.
     Unknown,
-    /// Its agent speaks.
+    /// The member's agent is running.
     Alive,
-    /// Its agent is briefly away; it keeps its addresses.
+    /// The member's agent is briefly away, and the member keeps its VIPs.
     Held,
     /// Declared dead.
     Dead,
 }
 
-/// An address of a Service.
+/// The announcement status of one VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// The address.
+    /// The load-balancer IP or externalIP.
     pub address: IpAddr,
-    /// The node that announces it.
+    /// The node that announces the VIP.
     pub owner: Option<Arc<str>>,
-    /// The interfaces it is announced on, where this node answers.
+    /// The interfaces on which this node announces the VIP, if it does.
     pub interfaces: Arc<[String]>,
-    /// `Announced`; where nobody announces it, why this node does not.
+    /// `Announced` if any node announces the VIP; otherwise why this node does not.
     pub reason: Reason,
-    /// Why this node may not announce it. `None`: it may.
+    /// Why this node may not announce the VIP. `None` if the node is eligible.
     pub barred: Option<Reason>,
-    /// What is unusual about it. Almost no address has any of this.
+    /// Details that very few VIPs have.
     pub unusual: Option<Box<Unusual>>,
 }
 
-/// What most addresses lack.
+/// The rarely set details of a VIP's status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unusual {
-    /// The owner of the address, if that is why this node does not announce it.
+    /// Who else uses the IP, if that is why this node does not announce it.
     pub owned: Option<Owner>,
-    /// Where no advertisement fits this node: those that cover the address.
+    /// The advertisements that cover the VIP, if none of them matches this node.
     pub advertised: Advertised,
-    /// Services have it only in `spec.externalIPs`.
+    /// Services list the IP only in `spec.externalIPs`.
     pub is_external_ip: bool,
     /// Who else claims the address by ARP.
     pub conflict: Option<Conflict>,
@@ -136,36 +136,36 @@ impl Address {
         self.unusual.as_ref()?.conflict.as_ref()
     }
 
-    /// Whether Services have it only in `spec.externalIPs`.
+    /// Whether Services list the IP only in `spec.externalIPs`.
     pub fn is_external_ip(&self) -> bool {
         self.unusual.as_ref().is_some_and(|u| u.is_external_ip)
     }
 
-    /// Where no advertisement fits this node: those that cover the address.
+    /// The advertisements that cover the VIP, if none of them matches this node.
     pub fn advertised(&self) -> Option<&Advertised> {
         Some(&self.unusual.as_ref()?.advertised)
     }
 }
 
-/// The advertisements that decide whether an address is announced.
+/// The advertisements that decide whether a VIP is announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advertised {
-    /// Their names, `namespace/name`.
+    /// The advertisements' names, as `namespace/name`.
     pub by: Vec<String>,
-    /// The interfaces in `spec.interfaces` of those that have any.
+    /// The union of the advertisements' `spec.interfaces`.
     pub on: Vec<String>,
 }
 
-/// A station that claims one of our addresses by ARP.
+/// A host that claims one of our VIPs by ARP.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Conflict {
-    /// Its Ethernet address.
+    /// The conflicting host's MAC address.
     pub mac: String,
-    /// The member with that Ethernet address. `None`: no known member has it.
+    /// The known member that has `mac`, if any.
     pub member: Option<String>,
-    /// This node hears that member.
+    /// Whether this node receives messages from `member`.
     pub heard: bool,
-    /// The UDP port on which members talk.
+    /// The UDP port for member traffic.
     pub port: u16,
 }
 
@@ -174,7 +174,7 @@ pub struct Conflict {
 pub struct Counters {
     /// ARP requests answered.
     pub answered: u64,
-    /// ARP requests for our addresses that were not answered because the loop had been paused.
+    /// ARP requests for our VIPs that were not answered because the loop had been paused.
     pub withheld: u64,
     /// Gratuitous ARP frames sent.
     pub gratuitous: u64,
@@ -184,16 +184,16 @@ pub struct Counters {
     pub dropped: u64,
     /// Frames or datagrams that could not be sent.
     pub failed: u64,
-    /// Addresses that this node took over because their announcer was gone or could not go on.
+    /// VIPs that this node took over because their announcer was gone or could no longer serve.
     #[serde(default)]
     pub failovers: u64,
-    /// Addresses that it took over from an announcer that could have gone on.
+    /// VIPs that this node took over from an announcer that could still serve.
     #[serde(default)]
     pub moves: u64,
     /// How often others took this node for dead although it was running.
     #[serde(default)]
     pub false_deaths: u64,
-    /// How often another station claimed an address of ours.
+    /// How often another host claimed a VIP of ours.
     #[serde(default)]
     pub conflicts: u64,
     /// The greatest lateness of the loop so far, in microseconds after the time at which it was due to wake.

@@ -1,27 +1,27 @@
-//! What is out of date. Every part of the speaker marks here what its changes concern, so that only this is computed again.
+//! Tracks stale state. Each part of the speaker marks the state that its changes affect, so that nothing else is recomputed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::ownership::portion::portion;
 
-/// What must be decided or reported again.
+/// The state that must be re-evaluated or reported again.
 #[derive(Debug)]
 pub(crate) struct Stale {
-    /// Addresses for which it must be decided again whether this node may announce them.
+    /// VIPs for which this node's eligibility must be recomputed.
     pub eligibility: Dirty,
-    /// Addresses that a status may show differently now.
+    /// VIPs whose status may have changed.
     pub addresses: BTreeSet<IpAddr>,
-    /// The rest of the status may differ.
+    /// The status snapshot may have changed.
     pub snapshot: bool,
 }
 
-/// The addresses that must be recomputed.
+/// The VIPs that must be recomputed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Dirty {
-    /// These.
+    /// Only the listed VIPs.
     Some(BTreeSet<IpAddr>),
-    /// All of them: pools, advertisements, this node or its interfaces changed.
+    /// Every VIP, because pools, advertisements, this node or its interfaces changed.
     All,
 }
 
@@ -32,19 +32,17 @@ impl Default for Dirty {
 }
 
 impl Dirty {
-    /// Adds addresses.
     pub(crate) fn add(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
         if let Self::Some(all) = self {
             all.extend(addresses);
         }
     }
 
-    /// Adds every address.
     pub(crate) fn add_all(&mut self) {
         *self = Self::All;
     }
 
-    /// Takes at most `max` addresses out, the lowest first. `all` is what [`Dirty::All`] stands for.
+    /// Takes at most `max` VIPs out, the lowest first. `all` is what [`Dirty::All`] stands for.
     pub(crate) fn take(
         &mut self,
         max: usize,

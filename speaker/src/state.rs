@@ -37,18 +37,18 @@ pub(crate) struct State {
     class: Option<String>,
     services: BTreeMap<ObjectKey, Arc<Service>>,
     by_address: BTreeMap<IpAddr, SmallSet<ObjectKey>>,
-    /// None of them is in `by_address`.
+    /// The externalIPs, none of which is in `by_address`.
     external_ips: ExternalIps,
     /// Who else answers for externalIPs on the LAN.
     answerers: BTreeMap<IpAddr, Owner>,
-    /// The addresses that came and went since somebody asked.
+    /// The VIPs added and removed since the last call to `complete`.
     moved: Moved,
     /// Endpoints by Service.
     endpoints: EndpointIndex,
     /// Addresses that wait until another proxy serves the first endpoint on this node.
     awaiting_health_check: BTreeSet<IpAddr>,
     nodes: BTreeMap<String, Arc<Node>>,
-    /// Nodes, members, subnets and gateways. The allocator checks all other owners.
+    /// The IPs used by nodes, members, subnets and gateways. The allocator checks all other owners.
     ownership: Ownership,
     pools: Arc<Pools>,
     previous: PreviousPools,
@@ -71,7 +71,7 @@ impl State {
         }
     }
 
-    /// The same state, in which externalIPs take part if this node's own proxy serves them.
+    /// Enables announcing externalIPs if this node's own proxy serves them.
     pub(crate) fn with_external_ips(mut self, are_served: bool) -> Self {
         if are_served {
             self.external_ips = ExternalIps::served();
@@ -79,7 +79,7 @@ impl State {
         self
     }
 
-    /// Applies a change and marks what it concerns.
+    /// Applies an object change and marks the affected VIPs as dirty.
     pub(crate) fn apply(&mut self, change: Change, dirty: &mut Dirty) {
         self.version += 1;
         if BgpObjects::reads(change.kind()) {
@@ -136,7 +136,8 @@ impl State {
                     return;
                 }
                 let moved = self.ownership.set_node(old.map(AsRef::as_ref), Some(&node));
-                // Of another node, an address may prefer labels; without any Node object, this one may announce everything.
+                // Another node's labels affect VIP preferences. The first Node matters too: without any, this node may announce
+                // everything.
                 let matters = node.name == self.me
                     || self.nodes.is_empty()
                     || old.is_none_or(|old| old.labels != node.labels)
@@ -185,7 +186,7 @@ impl State {
         }
     }
 
-    /// Notes the addresses whose clients would fail at a kernel that misses this change of a slice.
+    /// Records the VIPs whose clients would fail on a node that misses this EndpointSlice change.
     fn note_outdated(&mut self, slice: &ObjectKey, new: &[Endpoint]) {
         let Some(old) = self.endpoints.get(slice) else {
             return;
@@ -271,12 +272,12 @@ impl State {
         self.is_vip(address) || self.is_external_ip(address)
     }
 
-    /// Whether a Service has it as a load-balancer address.
+    /// Whether `address` is a Service's load-balancer IP.
     pub(crate) fn is_vip(&self, address: IpAddr) -> bool {
         self.by_address.contains_key(&address)
     }
 
-    /// Whether Services have it only in `spec.externalIPs`.
+    /// Whether Services list `address` only in `spec.externalIPs`.
     pub(crate) fn is_external_ip(&self, address: IpAddr) -> bool {
         self.external_ips.contains(address)
     }
@@ -288,7 +289,7 @@ impl State {
             .chain(self.external_ips.services(address))
     }
 
-    /// The Services that have it as a load-balancer address.
+    /// The Services that have `address` as a load-balancer IP.
     pub(crate) fn balanced(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Service>> {
         let keys = self.by_address.get(&address).into_iter().flatten();
         keys.filter_map(|key| self.services.get(key))
@@ -314,7 +315,6 @@ impl State {
         self.ownership.is_of_a_node(address)
     }
 
-    /// The endpoints of a Service.
     pub(crate) fn endpoints<'a>(
         &'a self,
         service: &'a Service,
@@ -323,18 +323,18 @@ impl State {
         slices.flat_map(|slice| &slice.endpoints)
     }
 
-    /// An address waits until another proxy serves the first endpoint on this node.
+    /// Holds a VIP back until another proxy serves its first endpoint on this node.
     pub(crate) fn begin_health_check(&mut self, address: IpAddr) {
         self.awaiting_health_check.insert(address);
     }
 
-    /// That wait is over.
+    /// Marks the other proxy's health check for `address` as finished.
     pub(crate) fn end_health_check(&mut self, address: IpAddr, dirty: &mut Dirty) {
         self.awaiting_health_check.remove(&address);
         dirty.add([address]);
     }
 
-    /// Whether an address waits for that.
+    /// Whether the VIP is waiting for the other proxy's health check.
     pub(crate) fn awaits_health_check(&self, address: IpAddr) -> bool {
         self.awaiting_health_check.contains(&address)
     }
@@ -383,7 +383,7 @@ impl State {
         self.ownership.evicts(address).or_else(|| answerer.cloned())
     }
 
-    /// Whether it is a load-balancer address that needs no announcement, because a node or an API server has it.
+    /// Whether `address` is a load-balancer IP that needs no announcement, because a node or an API server has it.
     pub(crate) fn is_lent(&self, address: IpAddr) -> bool {
         let found = self.pool(address).filter(|_| self.is_vip(address));
         found.is_some_and(|found| self.ownership.is_lent(address, found.pool))
@@ -399,7 +399,7 @@ impl State {
         &self.me
     }
 
-    /// Its Node object.
+    /// This node's Node object.
     pub(crate) fn own_node(&self) -> Option<&Node> {
         self.nodes.get(&self.me).map(AsRef::as_ref)
     }
@@ -436,13 +436,13 @@ impl State {
         self.pools.of(address).or(given).or_else(previous)
     }
 
-    /// What takes the place of an advertisement for an address in no pool. Only an externalIP on a LAN of this node has that.
+    /// The implicit advertisement for an IP outside all pools. Only an externalIP on one of this node's LANs has one.
     pub(crate) fn implied_advertisement(&self, address: IpAddr) -> Option<&L2Advertisement> {
         self.external_ips.advertisement(address)
     }
 }
 
-/// Notes that an address came or went. If it went or came before, nothing has changed.
+/// Records that a VIP was added or removed. Opposite transitions cancel out.
 fn record(moved: &mut Moved, (address, has_come): Transition) {
     let (same, opposite) = match has_come {
         true => (&mut moved.added, &mut moved.removed),

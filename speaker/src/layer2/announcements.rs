@@ -1,4 +1,4 @@
-//! What this node announces and on which interfaces, with the schedule and the multicast groups that follow from it.
+//! The VIPs that this node announces, with their interfaces, announcement schedule and multicast groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,13 +11,13 @@ use super::diff::{Announced, Interfaces, diff};
 use crate::log::{Abridged, AddressLog};
 use crate::ownership::interface::View;
 
-/// The announced addresses.
+/// The announced VIPs.
 #[derive(Debug)]
 pub(super) struct Announcements {
     announced: Announced,
     schedule: Schedule,
     groups: Groups,
-    /// Addresses whose multicast group could not be joined, by the kernel's error.
+    /// VIPs whose multicast group could not be joined, by the kernel's error.
     unjoined: AddressLog<String>,
 }
 
@@ -31,12 +31,12 @@ impl Announcements {
         }
     }
 
-    /// How many addresses are announced.
+    /// How many VIPs are announced.
     pub(super) fn count(&self) -> usize {
         self.announced.len()
     }
 
-    /// Where an address is announced.
+    /// Where a VIP is announced.
     pub(super) fn interfaces(&self, address: IpAddr) -> Option<&Interfaces> {
         self.announced.get(&address)
     }
@@ -46,12 +46,12 @@ impl Announcements {
         on.is_some_and(|on| on.contains(&interface))
     }
 
-    /// All that is announced, by address and interface.
+    /// Every announced pair of VIP and interface.
     pub(super) fn bindings(&self) -> impl Iterator<Item = Binding> {
         bindings(&self.announced)
     }
 
-    /// Adjusts which of these addresses are announced, and where. Returns those for which that changed.
+    /// Updates the interfaces on which these VIPs are announced. Returns the VIPs whose announcements changed.
     pub(super) fn update(
         &mut self,
         addresses: &BTreeSet<IpAddr>,
@@ -65,7 +65,7 @@ impl Announcements {
             let after = match desired.get(&address) {
                 _ if !ownership.announces(address) => None,
                 Some(Ok(interfaces)) => Some(interfaces.clone()),
-                // No longer eligible, but it answers where it did before, until the successor speaks.
+                // The node is no longer eligible, but keeps answering on the same interfaces until the successor announces the VIP.
                 _ => before.clone(),
             };
             old.extend(before.map(|on| (address, on)));
@@ -87,7 +87,7 @@ impl Announcements {
         changed.collect()
     }
 
-    /// Announces everything on these interfaces as if it were new: neighbours and switches may have learned something else.
+    /// Restarts the announcement burst for every VIP on these interfaces, because neighbours and switches may have stale entries.
     pub(super) fn restart(&mut self, interfaces: &BTreeSet<u32>, now: Duration) {
         if interfaces.is_empty() {
             return;
@@ -97,7 +97,7 @@ impl Announcements {
         }
     }
 
-    /// Restarts the announcements of one address, if this node announces it.
+    /// Restarts the announcements of one VIP, if this node announces it.
     pub(super) fn repeat(&mut self, address: IpAddr, now: Duration) {
         for interface in self
             .announced

@@ -35,7 +35,7 @@ use crate::snapshot::{Counters, Note};
 use crate::stale::Stale;
 use crate::state::State;
 
-/// Announces addresses with ARP and neighbour discovery.
+/// Announces VIPs with ARP and NDP.
 #[derive(Debug)]
 pub(crate) struct Layer2 {
     settings: Settings,
@@ -47,14 +47,14 @@ pub(crate) struct Layer2 {
     leftovers: LeftoverRemoval,
     /// The reports of the members, if they may have changed.
     new_reports: Option<Reports>,
-    /// When a host last answered by ARP or neighbour discovery.
+    /// When a host last answered by ARP or NDP.
     last_answer: Duration,
     /// Payloads from the hellos of members with which no UDP messages can be exchanged.
     payloads: BTreeMap<NodeName, Vec<u8>>,
 }
 
 impl Layer2 {
-    /// What arrives on the LAN goes to `frames`.
+    /// Creates the announcer. Frames received on the LAN are sent to `frames`.
     pub(crate) fn new(
         settings: Settings,
         links: HostSnapshot,
@@ -79,7 +79,7 @@ impl Layer2 {
         }
     }
 
-    /// Decides again whether these addresses could be announced. Returns which became or ceased to be eligible.
+    /// Recomputes this node's eligibility for these VIPs. Returns the VIPs for which it was gained or lost.
     pub(crate) fn refresh(
         &mut self,
         addresses: &BTreeSet<IpAddr>,
@@ -90,7 +90,7 @@ impl Layer2 {
             .refresh(addresses, node, self.hellos.topology(), &mut self.lan, cx)
     }
 
-    /// Announces and withdraws what ownership decided, and makes the checks that it asks for.
+    /// Announces and withdraws VIPs as `update` decides, and runs the liveness checks that it requests.
     pub(crate) fn follow(&mut self, update: &Update, cx: &mut Context<'_>) -> Option<Evidence> {
         for (member, address) in &update.check_owners {
             let on = self.responder.eligible_on(*address).cloned();
@@ -112,7 +112,8 @@ impl Layer2 {
         )
     }
 
-    /// What a frame proves. Ownership must have that before [`Layer2::respond`] gets the frame, because it may change the response.
+    /// Extracts liveness evidence from a frame. Pass the evidence to ownership before calling [`Layer2::respond`], because it may
+    /// change the response.
     pub(crate) fn observe(
         &mut self,
         interface: u32,
@@ -150,7 +151,7 @@ impl Layer2 {
         [traffic, answered]
     }
 
-    /// Takes a hello and replies to it. Returns its sender too, if that is another member.
+    /// Processes a hello and replies to it. Returns the sender and liveness evidence, if the sender is another member.
     pub(crate) fn hello(
         &mut self,
         interface: u32,
@@ -200,17 +201,17 @@ impl Layer2 {
         self.payloads.pop_first()
     }
 
-    /// Takes the link states of a member.
+    /// Records a member's encoded link states.
     pub(crate) fn link_states(&mut self, from: NodeName, payload: &[u8]) {
         self.hellos.update(from, payload);
     }
 
-    /// Members may have come or gone.
+    /// Refreshes the set of live members used by the hello protocol.
     pub(crate) fn members_changed(&mut self, cx: &mut Context<'_>) {
         self.hellos.members_changed(cx.ownership);
     }
 
-    /// Whether this node takes steered packets, and its default method.
+    /// Sets whether this node accepts steered packets, and its default forwarding method.
     pub(crate) fn set_steering(&mut self, steering: OwnSteering) {
         self.hellos.set_steering(steering);
     }
@@ -223,7 +224,7 @@ impl Layer2 {
         self.new_reports.take()
     }
 
-    /// Announces an address again, if this node has it.
+    /// Announces a VIP again, if this node has it.
     pub(crate) fn repeat(&mut self, address: IpAddr, now: Duration) {
         self.responder.announcements_mut().repeat(address, now);
     }
@@ -242,7 +243,7 @@ impl Layer2 {
         self.hellos.hand_back_view()
     }
 
-    /// The ways to the other members. `None`: not known yet.
+    /// The layer-2 paths to the other members. `None`: not known yet.
     pub(crate) fn lans(&self) -> Option<Arc<Lans>> {
         self.hellos.lans()
     }
@@ -274,12 +275,12 @@ impl Layer2 {
         self.hellos.topology()
     }
 
-    /// Where ARP stands in for hellos.
+    /// Status notes on where ARP is used as a fallback for hellos.
     pub(crate) fn notes(&self) -> Vec<Note> {
         self.hellos.report().notes.clone()
     }
 
-    /// Records a foreign claim to an address, and answers a question if ownership allows it.
+    /// Records another host's claim to a VIP, and answers an ARP or NDP request if ownership allows it.
     pub(crate) fn respond(
         &mut self,
         interface: u32,
@@ -311,7 +312,7 @@ impl Layer2 {
         self.responder.probe(&mut self.lan, cx);
     }
 
-    /// Sends what is due.
+    /// Sends the announcements and queued frames that are due.
     pub(crate) fn announce(&mut self, now: Duration, cx: &mut Context<'_>) {
         let has_received = self.liveness.has_received(cx.ownership);
         self.responder
@@ -325,7 +326,7 @@ impl Layer2 {
         all.into_iter().flatten().min()
     }
 
-    /// Takes addresses off the interfaces that an earlier process left to the kernel and that another node announces now.
+    /// Removes from the interfaces the lingering VIPs of an earlier agent that another node now announces.
     pub(crate) fn remove_leftovers(&mut self, cx: &mut Context<'_>) {
         // A change of an owner, of an interface's addresses or of a Service also makes the snapshot stale.
         self.leftovers.run(cx.stale.snapshot, || {
@@ -334,7 +335,7 @@ impl Layer2 {
         });
     }
 
-    /// Leaves the announced addresses to the kernel, if the settings say so, and removes the leftovers that another node announces.
+    /// Leaves the announced VIPs to the kernel, if the settings say so, and removes the leftovers that another node announces.
     pub(crate) async fn stop(&self, ownership: View<'_>, state: &State) {
         if let Some(hold) = self.settings.linger.filter(|_| !self.settings.on_loopback) {
             linger::leave_all(self.responder.announcements().bindings().collect(), hold).await;
@@ -347,10 +348,10 @@ impl Layer2 {
         .await;
     }
 
-    /// An interface changed.
+    /// Applies an interface change and returns its impact.
     pub(crate) fn link_changed(&mut self, change: LinkChange) -> Impact {
         match &change {
-            // Switches must learn the new way. Ports that lead to pods change nothing for them.
+            // Switches must learn the new path. Pod-facing ports do not affect them.
             LinkChange::Link(link) if !self.lan.exclude().excludes(&link.name) => {
                 let rerouted = self.lan.links().rerouted(link);
                 self.responder
@@ -368,12 +369,12 @@ impl Layer2 {
         self.lan.apply(change)
     }
 
-    /// Whether the interface through which the members talk is up: [`Evidence::Carrier`].
+    /// Whether the interface for member traffic is up: [`Evidence::Carrier`].
     pub(crate) fn has_carrier(&self, ownership: View<'_>) -> bool {
         has_carrier(&self.lan, ownership)
     }
 
-    /// That this interface is down, if there are other members.
+    /// A `NoCarrier` problem if the interface for member traffic is down and there are other members.
     pub(crate) fn carrier_problem(&self, members: &Directory) -> Option<Problem> {
         let down = without_carrier(self.lan.links(), members.own_address())?;
         let interface = down.name.clone();
@@ -390,14 +391,14 @@ impl Layer2 {
             stale.eligibility.add_all();
         }
         self.hellos.set_links(&self.lan);
-        // Neighbours may have forgotten what was announced on an interface that was down, or it came back with another Ethernet address.
+        // Neighbours may have forgotten what was announced on an interface that was down, or it came back with another MAC address.
         self.responder
             .announcements_mut()
             .restart(&new, clock::now());
         problems
     }
 
-    /// A socket broke.
+    /// Closes an interface's sockets after one has failed, and marks the eligibility of all VIPs as stale.
     pub(crate) fn socket_closed(&mut self, interface: u32, stale: &mut Stale) {
         self.lan.close(interface);
         self.hellos.set_links(&self.lan);
@@ -409,17 +410,17 @@ impl Layer2 {
         self.hellos.set_members(members);
     }
 
-    /// Forgets an address that no Service has any more.
+    /// Forgets a VIP that no Service has any more.
     pub(crate) fn forget(&mut self, address: IpAddr) {
         self.responder.detection_mut().forget(address);
     }
 
-    /// Beside another proxy: looks whether the kernel answers for its addresses, if that is due.
+    /// Alongside another proxy, periodically checks whether the kernel answers ARP for that proxy's Service IPs.
     pub(crate) fn check_strict_arp(&mut self, cx: &mut Context<'_>) {
         cx.stale.snapshot |= self.strict_arp.run(&self.lan, cx.state, clock::now());
     }
 
-    /// What that check and the hellos have found.
+    /// The problems found by the strict ARP check and the hello protocol.
     pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
         self.hellos
             .report()
@@ -428,12 +429,11 @@ impl Layer2 {
             .chain(self.strict_arp.problem())
     }
 
-    /// The interfaces.
     pub(crate) fn links(&self) -> &HostSnapshot {
         self.lan.links()
     }
 
-    /// The names of the interfaces on which an address is announced.
+    /// The names of the interfaces on which a VIP is announced.
     pub(crate) fn interface_names(&self, address: IpAddr) -> impl Iterator<Item = &String> {
         let on = self
             .responder
@@ -444,12 +444,11 @@ impl Layer2 {
         links.filter_map(|index| Some(&self.lan.links().get(*index)?.name))
     }
 
-    /// The counters of frames.
     pub(crate) fn counters(&self) -> Counters {
         self.responder.counters(&self.lan)
     }
 
-    /// What is known about each address.
+    /// The responder, which holds the layer-2 state of each VIP.
     pub(crate) fn responder(&self) -> &Responder {
         &self.responder
     }

@@ -1,4 +1,4 @@
-//! What the loop gives to layer 2: once, and with each call.
+//! The settings and per-call context that the main loop passes to layer 2.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::ownership::message::NodeName;
 use crate::stale::Stale;
 use crate::state::State;
 
-/// Settings.
+/// The layer-2 announcer's settings.
 #[derive(Debug)]
 pub(crate) struct Settings {
     /// This node.
@@ -22,11 +22,11 @@ pub(crate) struct Settings {
     pub hello_interval: Duration,
     /// A random number that was never used before.
     pub seed: u64,
-    /// Ask the LAN who has an address before it is announced for the first time.
+    /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
     /// How often an announcement is repeated.
     pub pace: Pace,
-    /// The most ARP frames in a second on an interface.
+    /// The maximum number of ARP frames in a second on an interface.
     pub arp_limit: Option<NonZeroU32>,
     /// The members' UDP port, for messages.
     pub port: u16,
@@ -34,9 +34,9 @@ pub(crate) struct Settings {
     pub exclude: Patterns,
     /// For how long the kernel answers for the announced addresses after a stop, if at all.
     pub linger: Option<Duration>,
-    /// The address is that of a control plane, which lingers on the loopback interface.
+    /// Whether the VIP is a control-plane VIP, which lingers on the loopback interface.
     pub on_loopback: bool,
-    /// Where to count for each address.
+    /// The per-VIP counters.
     pub meter: Meter,
 }
 
@@ -68,7 +68,7 @@ impl Settings {
     }
 }
 
-/// What the loop lends to a call.
+/// The main loop's state that a layer-2 call borrows.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     /// Who holds which address.

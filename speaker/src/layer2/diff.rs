@@ -1,4 +1,4 @@
-//! What must change on the LAN: the difference between what is announced and what should be announced. Pure.
+//! The difference between the current and the desired announcements. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,10 +7,10 @@ use std::sync::Arc;
 /// Interfaces, by index.
 pub(crate) type Interfaces = Arc<BTreeSet<u32>>;
 
-/// Announced addresses, each with its interfaces.
+/// Announced VIPs, each with its interfaces.
 pub(crate) type Announced = BTreeMap<IpAddr, Interfaces>;
 
-/// A difference.
+/// The announcements to start and to stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Diff {
     /// Start announcing on these interfaces and send gratuitous ARP.
@@ -19,7 +19,6 @@ pub(crate) struct Diff {
     pub stop: Announced,
 }
 
-/// The difference between `old` and `new`.
 pub(crate) fn diff(old: &Announced, new: &Announced) -> Diff {
     Diff {
         start: less(new, old),

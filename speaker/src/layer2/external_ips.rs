@@ -1,6 +1,6 @@
 //! Leaves an externalIP to anybody else who answers for it. Pure.
 //!
-//! No pool sets such an address aside, so it is never defended. The other station may be a host, or the kernel of a member: keepalived
+//! No pool sets such an address aside, so it is never defended. The other host may be a host, or the kernel of a member: keepalived
 //! has put the address on an interface there, or kube-proxy still runs. A frame alone may also be from the previous or the next
 //! announcer. So the LAN is asked, again and again, for as long as somebody answers.
 
@@ -13,27 +13,27 @@ use ferrolb_api::ownership::Owner;
 
 use super::apply::schedule::Binding;
 
-/// From a foreign frame to the first question. A handover is over by then.
+/// The delay from a foreign claim to the first probe. A handover is over by then.
 const DELAY_AFTER_CLAIM: Duration = Duration::from_millis(500);
-/// From a takeover to the first question. What a stopped agent has left to its kernel has expired by then.
+/// The delay from a takeover to the first probe. A stopped agent's lingering VIPs have expired by then.
 const DELAY_AFTER_TAKEOVER: Duration = Duration::from_secs(2);
-/// From an answer to the next question.
+/// The delay from a reply to the next probe.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a question waits for its answer.
+/// How long a probe waits for a reply.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
-/// After this many questions without an answer, nobody else has the address.
+/// After this many unanswered probes, the externalIP counts as free.
 const MAX_UNANSWERED_PROBES: u8 = 3;
-/// Under a limit for ARP, one frame in so many may be such a question. It goes before answers, which must not starve.
+/// With an ARP rate limit, at most one in this many frames is a probe. Probes are sent before replies, which must not starve.
 const MIN_FRAMES_PER_PROBE: u32 = 3;
 
-/// The externalIPs about which the LAN is being asked.
+/// The externalIPs that are being probed.
 #[derive(Debug, Default)]
 pub(super) struct ExternalIpChecks {
     checks: BTreeMap<IpAddr, Check>,
     findings: BTreeMap<IpAddr, Option<Owner>>,
-    /// The least time between two questions.
+    /// The minimum time between two probes.
     spacing: Duration,
-    /// When the next question may be asked.
+    /// When the next probe may be sent.
     not_before: Duration,
 }
 
@@ -55,7 +55,7 @@ impl ExternalIpChecks {
         }
     }
 
-    /// Somebody other than the elected node claims an address. If this node announces it, only an answer to a question counts.
+    /// Records a claim by a host other than the elected node. If this node announces the externalIP, only a reply to a probe counts.
     pub(super) fn claimed(&mut self, binding: Binding, by: Owner, is_ours: bool, now: Duration) {
         let check = self.begin(binding, now + DELAY_AFTER_CLAIM);
         let is_answer = std::mem::take(&mut check.unanswered) > 0;
@@ -67,7 +67,8 @@ impl ExternalIpChecks {
         }
     }
 
-    /// This node begins to announce an address. It may have come free because the previous announcer has it on an interface now.
+    /// Schedules a probe when this node starts announcing an externalIP, because the previous announcer may now have the IP on an
+    /// interface.
     pub(super) fn taken_over(&mut self, binding: Binding, now: Duration) {
         self.begin(binding, now + DELAY_AFTER_TAKEOVER);
     }
@@ -84,7 +85,7 @@ impl ExternalIpChecks {
         self.checks.contains_key(&address)
     }
 
-    /// The questions that are due. The checks of addresses that are no externalIPs any more end.
+    /// The probes that are due. Stops checking IPs that are no longer externalIPs.
     pub(super) fn due(
         &mut self,
         now: Duration,

@@ -1,4 +1,4 @@
-//! This node's interfaces with the sockets on them. What it is told to send waits in a queue until [`Lan::send`].
+//! This node's interfaces and their sockets. Outgoing frames are queued until [`Lan::send`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,14 +19,14 @@ use crate::clock;
 use crate::log::RateLimit;
 use crate::problem::Problem;
 
-/// What a change of an interface concerns.
+/// The state that an interface change affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Impact {
-    /// Nothing: it is no news, or it is about the proxy's dummy, which has an address for every Service.
+    /// Nothing changed, or only the proxy's dummy interface, which has an IP for every Service.
     None,
     /// Only which addresses this node has. An interface that leads to a pod changes no announcement.
     LocalAddresses,
-    /// Also where addresses can be announced.
+    /// The node's IPs, and also the interfaces on which VIPs can be announced.
     Announcements,
 }
 
@@ -36,13 +36,13 @@ pub(super) struct Lan {
     links: HostSnapshot,
     exclude: Patterns,
     sockets: Sockets,
-    /// The most ARP frames in a second on each device.
+    /// The maximum number of ARP frames in a second on each device.
     arp_limit: Option<NonZeroU32>,
     /// With a limit: the device below each open interface. A switch counts for each of its ports, so the VLANs of one share a queue.
     devices: BTreeMap<u32, u32>,
     queues: BTreeMap<(u32, Family), Queue>,
     failed: u64,
-    /// When each interface was last said to be slow.
+    /// Rate-limits the warning about late frames, for each interface.
     warned: RateLimit<u32>,
 }
 
@@ -79,7 +79,6 @@ impl Lan {
         self.sockets.interfaces()
     }
 
-    /// Whether an interface has this address.
     pub(super) fn has_address(&self, interface: u32, address: IpAddr) -> bool {
         let mut all = self.links.addresses(interface);
         all.any(|a| a.net.addr() == address)
@@ -110,7 +109,7 @@ impl Lan {
         }
     }
 
-    /// Opens and closes sockets until they match the interfaces. Returns the interfaces that are newly open or have another Ethernet
+    /// Opens and closes sockets until they match the interfaces. Returns the interfaces that are newly open or have another MAC
     /// address, and why others could not be opened.
     pub(super) fn open_sockets(&mut self) -> (BTreeSet<u32>, Vec<Problem>) {
         let before = self.sockets.macs();
@@ -138,20 +137,20 @@ impl Lan {
         }
     }
 
-    /// Answers a frame if it is a question.
+    /// Queues a reply if the frame is an ARP or NDP request.
     pub(super) fn answer(&mut self, interface: u32, question: &Frame) {
         if question.is_question() {
             self.push(interface, Outgoing::Answer(*question));
         }
     }
 
-    /// Asks who has an address, before all other frames.
+    /// Queues a probe for `address` at the highest priority.
     pub(super) fn probe(&mut self, interface: u32, address: IpAddr) {
         let (about, from) = (address, None);
         self.push(interface, Outgoing::Question { about, from });
     }
 
-    /// Asks for the Ethernet address of a station. `own` is this node's address on the interface. Returns false if that is not possible.
+    /// Asks for the MAC address of a host. `own` is this node's address on the interface. Returns false if that is not possible.
     pub(super) fn resolve(&mut self, interface: u32, station: IpAddr, own: Option<IpAddr>) -> bool {
         let question = Outgoing::resolution(station, own);
         question.map(|it| self.push(interface, it)).is_some()
@@ -162,7 +161,7 @@ impl Lan {
         self.failed += u64::from(self.sockets.send_hello(interface, frame).is_err());
     }
 
-    /// Makes a frame due.
+    /// Queues a frame on an interface.
     pub(super) fn push(&mut self, interface: u32, outgoing: Outgoing) {
         let family = Family::of(outgoing.address());
         let limit = self.arp_limit.filter(|_| family == Family::V4);

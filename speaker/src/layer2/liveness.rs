@@ -11,12 +11,12 @@ use super::responder::Responder;
 use crate::ownership::interface::{Evidence, View};
 use crate::ownership::message::NodeName;
 
-/// Who was asked.
+/// Tracks pending owner checks, and whether this node has received any frame.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     /// The member that was last asked whether it still answers for an address.
     asked: BTreeMap<IpAddr, NodeName>,
-    /// A frame of another station has arrived since the start.
+    /// A frame of another host has arrived since the start.
     has_received: bool,
 }
 
@@ -26,7 +26,7 @@ impl Liveness {
         self.has_received || ownership.has_received()
     }
 
-    /// A frame of another station arrived.
+    /// Records a frame from another host. Returns traffic evidence if ownership needs it.
     pub(super) fn received(
         &mut self,
         interface: u32,
@@ -40,7 +40,7 @@ impl Liveness {
         is_news.then_some(Evidence::Traffic)
     }
 
-    /// A member says that it has this address. If it was asked for it, it is alive.
+    /// Handles a member's claim to a VIP. The claim proves the member alive if it answers a pending owner check.
     pub(super) fn member_spoke(&mut self, member: &NodeName, address: IpAddr) -> Option<Evidence> {
         self.asked.get(&address).filter(|asked| *asked == member)?;
         self.asked.remove(&address).map(Evidence::OwnerAnswered)
@@ -66,7 +66,7 @@ impl Liveness {
     }
 }
 
-/// Asks some hosts for their Ethernet addresses. No member can show that this node receives if all of them are gone.
+/// Asks some hosts for their MAC addresses. No member can show that this node receives if all of them are gone.
 pub(super) fn check_reception(
     lan: &mut Lan,
     hellos: &Hellos,
@@ -96,12 +96,12 @@ pub(super) fn asked_for(
     (!on.contains(&members_interface(lan, ownership)?)).then_some(Evidence::Traffic)
 }
 
-/// False if the interface through which the members talk is down. Then nothing can arrive, and silence needs no other proof.
+/// False if the interface for member traffic is down. Then nothing can arrive, and silence needs no other proof.
 pub(super) fn has_carrier(lan: &Lan, ownership: View<'_>) -> bool {
     without_carrier(lan.links(), ownership.members().own_address()).is_none()
 }
 
-/// The interface with this node's address among the members, if frames can be sent on it.
+/// The open interface with this node's member IP.
 fn members_interface(lan: &Lan, ownership: View<'_>) -> Option<u32> {
     let own = ownership.members().own_address()?;
     let mut open = lan.open_interfaces().into_iter();

@@ -1,6 +1,6 @@
-//! Makes the address of a control plane local on the machine that holds it.
+//! Adds the control-plane VIP to the loopback interface of the machine that holds it.
 //!
-//! The address is on the loopback interface, where no kubelet or network plugin looks for a node's address. It has a short lifetime that
+//! The address is on the loopback interface, where no kubelet or CNI plugin looks for a node's address. It has a short lifetime that
 //! the speaker renews, so it ends by itself when the speaker does.
 //!
 //! A move strands the connections to the address, and a client that only listens, as a watch does, would not notice. So they are aborted.
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::apply::linger::{connect, leave, remove};
 use crate::ownership::Machine;
 
-/// What this member knows about the holder of the address. The default means that no holder is known.
+/// This member's view of who holds the control-plane VIP. The default means that no holder is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holding {

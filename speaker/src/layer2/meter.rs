@@ -1,4 +1,4 @@
-//! What the speaker counts for each address, for metrics.
+//! Per-VIP ARP and NDP counters for metrics.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,33 +6,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ferrolb_api::ObjectKey;
 
-/// The most addresses that are counted one by one. Each is several time series.
+/// The maximum number of VIPs with their own counters. Each VIP adds several time series.
 const MAX_METERED_ADDRESSES: usize = 1000;
 
-/// The counts of one address that this node announces.
+/// The counts of one VIP that this node announces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// The Services that have it.
+    /// The Services that use the VIP.
     pub services: Vec<ObjectKey>,
-    /// Questions about it: ARP requests, neighbour solicitations.
+    /// ARP requests and neighbour solicitations received for the VIP.
     pub requests: u64,
-    /// Answers to them.
+    /// ARP replies and solicited neighbour advertisements sent.
     pub responses: u64,
     /// Announcements: gratuitous ARP, unsolicited neighbour advertisements.
     pub gratuitous: u64,
 }
 
-/// The counts of the addresses that this node announces; clones share them. Counts begin anew if an address leaves and comes back.
+/// The counts of the VIPs that this node announces; clones share them. Counts begin anew if a VIP leaves and comes back.
 #[derive(Clone, Debug, Default)]
 pub struct Meter(Arc<Mutex<BTreeMap<IpAddr, Counts>>>);
 
 impl Meter {
-    /// The counts now.
+    /// A copy of the current counters, by VIP.
     pub fn read(&self) -> BTreeMap<IpAddr, Counts> {
         self.with(|all| all.clone())
     }
 
-    /// This node announces the address, for these Services. None: it does not.
+    /// Sets the Services for which this node announces a VIP. An empty list removes the VIP's counters.
     pub(crate) fn set(&self, address: IpAddr, services: Vec<ObjectKey>) {
         self.with(|all| {
             if services.is_empty() {
@@ -43,7 +43,7 @@ impl Meter {
         });
     }
 
-    /// Changes the counts of an address, if it is counted.
+    /// Changes the counts of a VIP, if it is counted.
     pub(crate) fn count(&self, address: &IpAddr, change: impl FnOnce(&mut Counts)) {
         self.with(|all| all.get_mut(address).map(change));
     }

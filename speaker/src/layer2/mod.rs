@@ -1,4 +1,4 @@
-//! Announces addresses on the LAN: ARP for IPv4, neighbour discovery for IPv6. It does not decide which node announces an address;
+//! Announces VIPs on the LAN: ARP for IPv4, neighbour discovery for IPv6. It does not decide which node announces a VIP;
 //! [`ownership`](crate::ownership) does.
 //!
 //! Begin with `announcer`, which joins these parts:
@@ -41,7 +41,7 @@ pub use apply::schedule::Pace;
 #[doc(hidden)]
 pub use crate::compat::loopback;
 
-// All that the loop uses.
+// The items that the main loop uses.
 pub(crate) use announcer::Layer2;
 pub(crate) use apply::sockets::SocketEvent;
 pub(crate) use context::{Context, Settings};

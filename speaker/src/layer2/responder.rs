@@ -1,4 +1,4 @@
-//! Takes each address from eligible to probed, announced and answered for. It knows neither hellos nor how interfaces come and go.
+//! Probes, announces and answers for each eligible VIP. Hellos and interface changes are handled elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,16 +32,16 @@ use crate::serving::{self, LocalNode};
 use crate::snapshot::{Conflict, Counters};
 use crate::state::State;
 
-/// The most frames from one queue in a step of the loop: a heartbeat must not wait for those of ten thousand addresses.
+/// The maximum number of frames from one queue in a step of the loop: a heartbeat must not wait for those of ten thousand VIPs.
 const MAX_FRAMES_PER_STEP: usize = 512;
 
-/// The addresses of Services on this node's LANs.
+/// The ARP and NDP responder for the VIPs on this node's LANs.
 #[derive(Debug)]
 pub(crate) struct Responder {
     /// See [`Settings::probes`].
     probes: bool,
     meter: Meter,
-    /// Where this node could announce each address, or why it cannot.
+    /// Where this node could announce each VIP, or why it cannot.
     desired: BTreeMap<IpAddr, Eligibility>,
     announcements: Announcements,
     detection: ConflictDetection,
@@ -68,7 +68,8 @@ impl Responder {
         }
     }
 
-    /// Decides again whether these addresses could be announced, and probes the new ones. Returns which became or ceased to be eligible.
+    /// Recomputes this node's eligibility for these VIPs, and probes the new ones. Returns the VIPs for which eligibility was gained
+    /// or lost.
     pub(super) fn refresh(
         &mut self,
         addresses: &BTreeSet<IpAddr>,
@@ -78,7 +79,7 @@ impl Responder {
         cx: &mut Context<'_>,
     ) -> Moved {
         for &address in addresses {
-            // The member that announces an address, or did until its restart, has already asked the LAN about it.
+            // The member that announces a VIP, or did until its restart, has already asked the LAN about it.
             let is_held =
                 || cx.ownership.owner(address).is_some() || lan.links().is_leftover(address);
             let may_skip = || !self.probes || is_held();
@@ -106,7 +107,7 @@ impl Responder {
         changed.permitted
     }
 
-    /// Announces and withdraws what ownership decided.
+    /// Announces and withdraws VIPs according to an ownership update.
     pub(super) fn follow(&mut self, update: &Update, cx: &mut Context<'_>) {
         self.reannounce_at = update.reannounce_at.or(self.reannounce_at);
         self.detection
@@ -133,7 +134,7 @@ impl Responder {
         }
     }
 
-    /// Another station claims an address. Returns whether this node yields it.
+    /// Handles another host's claim to a VIP. Returns whether this node yields the VIP.
     pub(super) fn claimed(
         &mut self,
         binding: Binding,
@@ -157,7 +158,7 @@ impl Responder {
         yields
     }
 
-    /// Compares ranks, for each address on this interface, with a member whose hello says that it could take over.
+    /// Compares ranks, for each VIP on this interface, with a member whose hello says that it could take over.
     pub(super) fn compare_with(
         &mut self,
         mac: Mac,
@@ -179,7 +180,7 @@ impl Responder {
     }
 
     /// Passes a foreign claim to an externalIP on to its check, and returns whether it did. The elected node and a member that is not
-    /// heard are treated as for any other address.
+    /// heard are treated as for any other VIP.
     fn checks_external_ip(
         &mut self,
         (address, interface): (IpAddr, u32),
@@ -213,7 +214,7 @@ impl Responder {
         self.external_ips.take_findings()
     }
 
-    /// Answers a question for an address that is announced on this interface.
+    /// Answers an ARP or NDP request for a VIP that is announced on this interface.
     pub(super) fn answer(
         &mut self,
         interface: u32,
@@ -240,7 +241,7 @@ impl Responder {
         }
     }
 
-    /// Sends up to `max` frames of each queue. Whether this node may say a thing is decided when the frame leaves.
+    /// Sends up to `max` frames from each queue. Ownership is checked when a frame is sent, not when it is queued.
     fn send(&mut self, max: usize, lan: &mut Lan, cx: &mut Context<'_>) {
         let turns = lan.send(max, |(interface, outgoing), now| {
             let address = outgoing.address();
@@ -281,7 +282,7 @@ impl Responder {
         self.ineligible(address) == Some(Reason::MemberUnheard)
     }
 
-    /// Whether a question for this address would be answered on this interface.
+    /// Whether this node would answer an ARP or NDP request for the VIP on this interface.
     pub(super) fn answers(&self, binding: Binding, ownership: View<'_>, now: Duration) -> bool {
         let (address, _) = binding;
         self.announcements.contains(binding)
@@ -321,7 +322,7 @@ impl Responder {
         let defences = self.detection.defend(ours, cx.ownership, cx.stale, now);
         due.extend(defences.into_iter().map(|binding| (binding, Round::First)));
         for ((address, interface), round) in due {
-            // A node that has never received anything may hold the address only because it cannot receive.
+            // A node that has never received anything may hold the VIP only because it cannot receive.
             if !has_received && cx.ownership.members().has_peers() {
                 self.postponed = true;
                 continue;
@@ -353,44 +354,44 @@ impl Responder {
         &mut self.detection
     }
 
-    /// Where this node could announce an address.
+    /// Where this node could announce a VIP.
     pub(super) fn eligible_on(&self, address: IpAddr) -> Option<&Interfaces> {
         self.desired.get(&address)?.as_ref().ok()
     }
 
-    /// Whether this node is eligible for any address, or would be without a member that it does not hear.
+    /// Whether this node is eligible for any VIP, or would be without a member that it does not hear.
     pub(super) fn could_announce(&self) -> bool {
         let mut all = self.desired.values();
         all.any(|on| matches!(on, Ok(_) | Err(Reason::MemberUnheard)))
     }
 
-    /// Whether a subnet has addresses of Services.
+    /// Whether a subnet contains any VIP.
     pub(super) fn is_used(&self, net: IpNet) -> bool {
         let mut within = self.desired.range(net.network()..=net.broadcast());
         within.next().is_some()
     }
 
-    /// The addresses that were decided, each with whether this node could announce it.
+    /// The VIPs that were decided, each with whether this node could announce it.
     pub(crate) fn decided(&self) -> impl Iterator<Item = (IpAddr, bool)> {
         self.desired.iter().map(|(a, on)| (*a, on.is_ok()))
     }
 
-    /// Why this node cannot announce an address.
+    /// Why this node cannot announce a VIP.
     pub(crate) fn ineligible(&self, address: IpAddr) -> Option<Reason> {
         self.desired.get(&address)?.as_ref().err().copied()
     }
 
-    /// Whether the probe of any address has no result yet.
+    /// Whether the probe of any VIP has no result yet.
     pub(crate) fn is_probing(&self) -> bool {
         self.detection.probes().is_pending()
     }
 
-    /// How many addresses this node announces.
+    /// How many VIPs this node announces.
     pub(crate) fn announced(&self) -> usize {
         self.announcements.count()
     }
 
-    /// The host that a probe found to have the address.
+    /// The host that a probe found to have the VIP.
     pub(crate) fn host_with(&self, address: IpAddr) -> Option<Mac> {
         match self.detection.probes().verdict(address) {
             Verdict::Taken(mac) => Some(mac),
@@ -398,12 +399,12 @@ impl Responder {
         }
     }
 
-    /// Who else claims an address.
+    /// Who else claims a VIP.
     pub(crate) fn conflict(&self, address: IpAddr, ownership: View<'_>) -> Option<Conflict> {
         self.detection.conflict(address, ownership)
     }
 
-    /// Begins or ends the counts of an address, and names its Services in them.
+    /// Begins or ends the counts of a VIP, and names its Services in them.
     pub(crate) fn update_meter(&self, address: IpAddr, state: &State) {
         let announced = self.announcements.interfaces(address).is_some();
         let services = state.services(address).filter(|_| announced);
@@ -411,7 +412,7 @@ impl Responder {
         self.meter.set(address, keys.collect());
     }
 
-    /// The counters of frames.
+    /// The frame counters, including send failures and defences.
     pub(super) fn counters(&self, lan: &Lan) -> Counters {
         Counters {
             failed: lan.failed(),

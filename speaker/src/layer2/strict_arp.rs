@@ -11,7 +11,7 @@ use crate::state::State;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Looks from time to time whether the kernel answers for addresses that the node does not announce.
+/// Periodically checks whether the kernel answers ARP for VIPs that this node does not announce.
 #[derive(Debug, Default)]
 pub(super) struct StrictArpCheck {
     problem: Option<Problem>,
@@ -19,7 +19,7 @@ pub(super) struct StrictArpCheck {
 }
 
 impl StrictArpCheck {
-    /// Looks, if that is due. Returns whether the result changed.
+    /// Runs the strict ARP check if it is due. Returns whether the result changed.
     pub(super) fn run(&mut self, lan: &Lan, state: &State, now: Duration) -> bool {
         if now < self.next {
             return false;
@@ -36,7 +36,7 @@ impl StrictArpCheck {
         true
     }
 
-    /// The last result.
+    /// The problem found by the last check, if any.
     pub(super) fn problem(&self) -> Option<&Problem> {
         self.problem.as_ref()
     }
@@ -60,7 +60,7 @@ fn kernel_answers(lan: &Lan, state: &State) -> Option<Problem> {
     })
 }
 
-/// The sysctl of an interface. The larger one of it and that of `all` counts.
+/// Reads an interface's `arp_ignore` sysctl. The kernel uses the larger of this value and that of `all`.
 fn arp_ignore(interface: &str) -> Option<u8> {
     let path = ferrolb_host::name::ipv4_sysctl(interface, "arp_ignore");
     std::fs::read_to_string(path).ok()?.trim().parse().ok()

@@ -1,4 +1,4 @@
-//! What passes between ownership and an announcer, such as layer 2. Eligibility comes from `run::eligibility` instead.
+//! The values exchanged between ownership and an announcer, such as layer 2. Eligibility comes from `run::eligibility` instead.
 //!
 //! ```text
 //!               Update: the addresses to announce, and what to check
@@ -20,36 +20,36 @@ use super::timers::Timers;
 use super::wire::keys::Keys;
 use super::{Event, Machine};
 
-/// What follows for the announcers from one step of the machine.
+/// The work for announcers that results from one step of the state machine.
 #[derive(Debug, Default)]
 pub(crate) struct Update {
-    /// Addresses to announce or to withdraw. [`View::announces`] says which.
+    /// VIPs to announce or to withdraw. [`View::announces`] says which.
     pub moved: BTreeSet<IpAddr>,
-    /// Addresses that may have another owner now.
+    /// VIPs that may have another owner now.
     pub reassigned: BTreeSet<IpAddr>,
     /// This node has settled, or is unsettled again.
     pub settled_changed: bool,
-    /// When to announce everything again: others may have taken this node for dead, and announced its addresses.
+    /// When to announce everything again: others may have taken this node for dead, and announced its VIPs.
     pub reannounce_at: Option<Duration>,
-    /// Silent members, each with one of its addresses. If one still answers for it, that is [`Evidence::OwnerAnswered`].
+    /// Silent members, each with one of its VIPs. If one still answers for it, that is [`Evidence::OwnerAnswered`].
     pub check_owners: Vec<(NodeName, IpAddr)>,
-    /// Nothing has arrived for a while: ask any station for an answer. The result is [`Evidence::Traffic`] or [`Evidence::NoStation`].
+    /// Nothing has arrived for a while: ask any host for an answer. The result is [`Evidence::Traffic`] or [`Evidence::NoStation`].
     pub check_reception: bool,
 }
 
-/// What an announcer saw on the network.
+/// An announcer's observation of the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// Something from another station arrived where the members talk, or silence there is no reason to leave the other LANs.
-    /// It matters only if [`View::needs_traffic`].
+    /// Something from another host arrived where the members talk, or silence there is no reason to leave the other LANs. It matters
+    /// only if [`View::needs_traffic`].
     Traffic,
-    /// There is no station to ask, so silence proves nothing.
+    /// There is no host to ask, so silence proves nothing.
     NoStation,
-    /// This silent member still answers for its address.
+    /// This silent member still answers for its VIP.
     OwnerAnswered(NodeName),
-    /// Whether the network on which the members talk is connected.
+    /// Whether the network for member traffic is connected.
     Carrier(bool),
-    /// A member that this node does not hear announces this address too, and has the better claim.
+    /// A member that this node does not hear announces this VIP too, and has the better claim.
     Yielded(IpAddr),
 }
 
@@ -68,7 +68,7 @@ impl From<Evidence> for Event {
     }
 }
 
-/// What an announcer may ask ownership.
+/// A read-only view of ownership for announcers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     machine: &'a Machine,
@@ -117,17 +117,17 @@ impl<'a> View<'a> {
         self.machine.is_settled()
     }
 
-    /// Whether this node holds the address.
+    /// Whether this node holds the VIP.
     pub(crate) fn announces(self, address: IpAddr) -> bool {
         self.machine.announces(&address)
     }
 
-    /// Whether it may say so at this moment. Ask before every frame: a process that was stopped may have lost the address.
+    /// Whether this node may answer for the VIP right now. Check before every frame: a paused process may have lost the VIP.
     pub(crate) fn may_answer(self, address: IpAddr, now: Duration) -> bool {
         self.machine.may_answer(&address, now)
     }
 
-    /// The member with the best known claim to the address.
+    /// The member with the best known claim to the VIP.
     pub(crate) fn owner(self, address: IpAddr) -> Option<&'a NodeName> {
         self.machine.owner(&address).map(|claim| &claim.node)
     }
@@ -142,7 +142,7 @@ impl<'a> View<'a> {
         self.machine.is_apart_from(member)
     }
 
-    /// The ranking of the members for an address.
+    /// The ranking of the members for a VIP.
     pub(crate) fn weights(self, address: IpAddr) -> Option<&'a Weights> {
         self.machine.weights(&address)
     }
@@ -163,12 +163,12 @@ impl<'a> View<'a> {
         weight.is_none_or(|weight| weight & UNSERVED_BIT == 0) || !self.is_minority()
     }
 
-    /// Whether this node gives the address up at once to a member that it does not hear.
+    /// Whether this node gives the VIP up at once to a member that it does not hear.
     pub(crate) fn yields(self, address: IpAddr) -> bool {
         self.machine.yields(&address)
     }
 
-    /// Whether [`Evidence::Traffic`] would be news.
+    /// Whether the state machine needs [`Evidence::Traffic`] as proof that this node can receive.
     pub(crate) fn needs_traffic(self, now: Duration) -> bool {
         self.machine.listens(now) || self.machine.cannot_receive()
     }

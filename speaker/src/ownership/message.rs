@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The longest node name in bytes: a DNS subdomain, as Kubernetes requires for Node names.
 pub const MAX_NAME: usize = 253;
 
-/// The most watchers in a heartbeat.
+/// The maximum number of watchers in a heartbeat.
 pub const MAX_WATCHERS: usize = 3;
 
 /// The largest multiplier of a member's timers. Lifeguard's local health multiplier has the same limit.
@@ -27,8 +27,7 @@ pub const MAX_OPAQUE: usize = 1100;
 /// The largest encoded `State` in bytes, as [`State::size`] counts.
 pub const STATE_BUDGET: usize = 1180;
 
-/// Addresses in one part of an eligibility list. All nodes split a list the same way, so parts from different senders fit
-/// together.
+/// VIPs in one part of an eligibility list. All nodes split a list the same way, so parts from different senders fit together.
 pub const ELIGIBLE_PART: usize = 40;
 
 /// Nodes that may share one eligibility list in an [`Eligible`] entry.
@@ -44,7 +43,7 @@ impl NodeName {
         &self.0
     }
 
-    /// The same text, shared.
+    /// The name as a shared string.
     pub fn shared(&self) -> Arc<str> {
         Arc::clone(&self.0)
     }
@@ -86,9 +85,9 @@ impl fmt::Debug for NodeName {
 pub enum Status {
     /// On the list, never heard.
     Unknown,
-    /// Its agent speaks.
+    /// The member's agent is running.
     Alive,
-    /// Its agent is briefly away, but its node answers: it keeps its addresses.
+    /// The member's agent is briefly away but its kernel answers, so it keeps its VIPs.
     Held,
     /// Declared dead.
     Dead,
@@ -114,7 +113,7 @@ pub enum Message {
     Answer {
         /// The member in question.
         member: NodeName,
-        /// Whether the sender heard it after it received the question.
+        /// Whether the sender received a message from `member` after the `Suspect` request.
         heard: bool,
     },
     /// "I have merged your `State` with this `seq`, which asked for an acknowledgement."
@@ -124,7 +123,7 @@ pub enum Message {
     },
     /// Members, claims, eligibility: death notice, refutation, grant, delta, full transfer, probe.
     State(State),
-    /// "My agent is about to stop. Hold my addresses while my node answers." Sent twice.
+    /// "My agent is about to stop. Hold my VIPs while my node answers." Sent twice.
     Goodbye {
         /// The sender's incarnation.
         incarnation: u64,
@@ -133,18 +132,18 @@ pub enum Message {
     },
     /// A payload of the node for the agreement on allocation, at most [`MAX_OPAQUE`] bytes. The machine ignores it.
     Opaque(Vec<u8>),
-    /// A payload of an announcer about this node's interfaces, with the same limit. The machine ignores it.
+    /// An announcer's payload about this node's interfaces, at most `MAX_OPAQUE` bytes. The machine ignores it.
     LinkStates(Vec<u8>),
 }
 
-/// What a member asks of the others. Within one incarnation it only asks for more.
+/// A member's requests to the other members. Requests only grow within an incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asks {
-    /// How many times longer than usual it may be silent, at most [`MAX_MULTIPLIER`].
+    /// How many times longer than usual the member may be silent, at most [`MAX_MULTIPLIER`].
     pub multiplier: u8,
-    /// It is being drained: others take its addresses over if they can.
+    /// The member is draining: others take over its VIPs if they can.
     pub relief: bool,
-    /// Addresses are to be spread evenly over the members.
+    /// VIPs are to be spread evenly over the members.
     pub balance: bool,
 }
 
@@ -159,7 +158,7 @@ impl Default for Asks {
 }
 
 impl Asks {
-    /// Everything that either of the two asks for, as far as the protocol allows it.
+    /// The union of two sets of requests, clamped to the protocol's limits.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -180,7 +179,7 @@ pub struct Heartbeat {
     pub incarnation: u64,
     /// Whether the sender is settled. Its digests mean something only if it is.
     pub settled: bool,
-    /// What the sender asks of the others.
+    /// The sender's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
     /// The nodes that the sender heartbeats, at most [`MAX_WATCHERS`].
     pub watchers: Vec<NodeName>,
@@ -197,7 +196,7 @@ pub struct State {
     pub incarnation: u64,
     /// Whether the sender is settled; an unsettled sender states no claims.
     pub settled: bool,
-    /// What the sender asks of the others.
+    /// The sender's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
     /// The receiver's status in the sender's view, if the receiver needs to know it.
     pub you: Option<(Status, u64)>,
@@ -230,13 +229,13 @@ pub struct State {
 pub struct MemberEntry {
     /// The node.
     pub node: NodeName,
-    /// Its incarnation.
+    /// The member's incarnation.
     pub incarnation: u64,
-    /// Its status.
+    /// The member's status in the sender's view.
     pub status: Status,
-    /// Whether it is settled in that incarnation.
+    /// Whether the member is settled in this incarnation.
     pub settled: bool,
-    /// What it asks of the others.
+    /// The member's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
     /// With `Held`: the rest of the hold in milliseconds. The receiver caps it.
     pub hold_ms: u32,
@@ -245,41 +244,41 @@ pub struct MemberEntry {
 /// A claim in a [`State`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimEntry {
-    /// The claimed address.
+    /// The claimed VIP.
     pub addr: IpAddr,
     /// The claimant.
     pub node: NodeName,
     /// Later claims have higher epochs.
     pub epoch: u64,
-    /// Whether no majority has confirmed it.
+    /// Whether the claim still awaits confirmation by a majority.
     pub provisional: bool,
 }
 
-/// One part of a list of addresses that some nodes may announce.
+/// One part of a list of VIPs that some nodes may announce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eligible {
     /// The nodes with this list, each with its own version of it; at most [`ELIGIBLE_NODES`].
     pub nodes: Vec<(NodeName, u64)>,
     /// Which part of the sorted list, from 0.
     pub part: u16,
-    /// The number of parts, at least 1. All parts but the last hold [`ELIGIBLE_PART`] addresses.
+    /// The number of parts, at least 1. All parts but the last hold [`ELIGIBLE_PART`] VIPs.
     pub parts: u16,
-    /// The addresses of this part.
+    /// The VIPs of this part.
     pub addresses: Vec<IpAddr>,
 }
 
-/// A change to the list of one node.
+/// An incremental change to one node's eligibility list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EligibleChange {
     /// The node.
     pub node: NodeName,
-    /// The version that it changes. A receiver with another version ignores the change and waits for the whole list.
+    /// The list version that the change applies to. A receiver with another version ignores the change and waits for the whole list.
     pub from: u64,
     /// The resulting version.
     pub to: u64,
-    /// Addresses that it may announce from now on. `added` and `removed` together hold at most [`ELIGIBLE_PART`].
+    /// VIPs that the node may now announce. `added` and `removed` together hold at most [`ELIGIBLE_PART`].
     pub added: Vec<IpAddr>,
-    /// Addresses that it may no longer announce.
+    /// VIPs that the node may no longer announce.
     pub removed: Vec<IpAddr>,
 }
 

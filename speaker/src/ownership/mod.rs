@@ -1,5 +1,5 @@
-//! Who is alive, and who holds which address. It knows no ARP, no neighbour discovery and no interface, and imports nothing from an
-//! announcer.
+//! Tracks which members are alive and which member owns each VIP. This module is independent of ARP, NDP and interfaces, and imports
+//! nothing from an announcer.
 //!
 //! [`machine`] is the protocol and [`wire`] its encoding. `driver` runs them on the real clock and socket. `interface` has the
 //! updates that an announcer gets, and the evidence that it gives.

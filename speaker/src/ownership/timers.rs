@@ -14,7 +14,7 @@ pub struct Timers {
     pub suspect: Duration,
     /// Silence after which a member is declared dead, if others confirm.
     pub declare: Duration,
-    /// The same, if none of the helpers answers.
+    /// Silence after which a member is declared dead, if none of the helpers answers.
     pub declare_unanswered: Duration,
     /// How long a helper listens after its own ping before it says "not heard".
     pub verdict: Duration,
@@ -31,38 +31,38 @@ pub struct Timers {
     pub tail: Duration,
     /// How long an ineligible owner answers while it has no successor.
     pub grace: Duration,
-    /// How long others hold the addresses of an agent that said goodbye.
+    /// How long others hold the VIPs of an agent that said goodbye.
     pub hold: Duration,
-    /// The same for an agent whose port turned out to be closed without a goodbye.
+    /// How long others hold the VIPs of an agent whose port closed without a goodbye.
     pub crash_hold: Duration,
     /// For this long after a member came back from the dead, notices of its death are ignored.
     pub rumour: Duration,
     /// A node at which nothing arrives for this long cannot receive. Shorter than the declaration, so that it declares nobody dead.
     pub receive_failure: Duration,
-    /// A node that is still called dead this long after it refuted that is not heard by the others.
+    /// A node that still gets death notices this long after refuting them concludes that it cannot send.
     pub send_failure: Duration,
-    /// After this time without such a call, nobody takes it for dead any more.
+    /// After this time without a death notice, a node assumes that no member considers it dead.
     pub silence: Duration,
     /// A starting node settles after this time if it heard from all known nodes and none of them is settled.
     pub settle_all: Duration,
-    /// The same if it heard from more than half of them.
+    /// A starting node settles after this time if it has had messages from a majority of the known nodes and none is settled.
     pub settle_majority: Duration,
-    /// The same otherwise.
+    /// A starting node settles after this time if neither `settle_all` nor `settle_majority` applies.
     pub settle_alone: Duration,
-    /// Added to these three after a pause, so that nodes that were not paused speak first.
+    /// Added to the three settle times after a pause, so that nodes that were not paused go first.
     pub settle_paused: Duration,
-    /// An address that was never claimed, or that nobody could take, is not placed for this long while a live member is unsettled.
+    /// A VIP that was never claimed, or that nobody could take, is not placed for this long while a live member is unsettled.
     pub boot_wait: Duration,
-    /// The same while a settled member can't take it: it may be able to soon.
+    /// How long a new or previously unplaceable VIP waits for a settled member that cannot take it yet.
     pub gather: Duration,
-    /// If all nodes were being drained, an address leaves its node this long after the first one is no longer. Each asks its other proxy
-    /// once a second whether it serves.
+    /// If all nodes were draining, a VIP moves this long after the first node stops draining. Each node health-checks its other proxy
+    /// once a second.
     pub rally: Duration,
-    /// A node that an address prefers must be available for this long before the address moves to it.
+    /// A node that a VIP prefers must be available for this long before the VIP moves to it.
     pub prefer: Duration,
-    /// The least time between two addresses that move to a node with fewer.
+    /// The minimum time between two rebalancing moves.
     pub balance: Duration,
-    /// Claims for addresses that don't exist here are forgotten after this time.
+    /// Claims for VIPs that don't exist here are forgotten after this time.
     pub forget: Duration,
     /// Two stalls within this time lengthen this node's timers. The timers return to normal after this time without stalls.
     pub calm: Duration,

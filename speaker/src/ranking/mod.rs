@@ -1,4 +1,4 @@
-//! How well each node can serve an address. This is the one ranking for layer 2, BGP and the control plane. Pure.
+//! How well each node can serve a VIP. This is the one ranking for layer 2, BGP and the control plane. Pure.
 //!
 //! From the most important to the least, a node is better if it:
 //!
@@ -30,10 +30,10 @@ use crate::ownership::message::NodeName;
 use crate::serving::serving_nodes;
 use crate::state::State;
 
-/// What one more served Service weighs: more than all preferences of advertisements together.
+/// The weight of each served Service, which exceeds all advertisement preferences combined.
 const SERVICE_WEIGHT: u32 = 1 << 20;
 
-/// Ranks addresses one after another. Many share their weights.
+/// Ranks VIPs one after another. Many share their weights.
 pub(crate) struct Ranking<'a> {
     state: &'a State,
     topology: &'a Topology,
@@ -41,12 +41,12 @@ pub(crate) struct Ranking<'a> {
     cordons: BTreeMap<NodeName, Cordon>,
     nodes: Vec<(NodeName, Labels)>,
     cache: BTreeMap<Vec<ObjectKey>, Weights>,
-    /// The last weights that were not cached. After a node has lost a LAN, most addresses have the same.
+    /// The last weights that were not cached. After a node has lost a LAN, most VIPs have the same.
     last: Option<Weights>,
 }
 
 impl<'a> Ranking<'a> {
-    /// `members`: they count if there are no Node objects. Then they have no labels but their name.
+    /// Creates a ranking of the Nodes. Without Node objects it ranks `members`, which then have only a hostname label.
     pub(crate) fn new<'m>(
         state: &'a State,
         topology: &'a Topology,
@@ -76,7 +76,7 @@ impl<'a> Ranking<'a> {
         Self { cordons, ..self }
     }
 
-    /// The weights of the nodes for an address; `None` if they are all the same.
+    /// The weights of the nodes for a VIP; `None` if they are all the same.
     pub(crate) fn of(&mut self, address: IpAddr) -> Option<Weights> {
         if !self.state.has(address) {
             return None;
@@ -85,7 +85,7 @@ impl<'a> Ranking<'a> {
         self.weights(address, advertised)
     }
 
-    /// For BGP, the nodes to which this one should leave an address; `None` if only a drain tells nodes apart.
+    /// For BGP, the nodes to which this one should leave a VIP; `None` if only a drain tells nodes apart.
     pub(crate) fn better_nodes(
         &mut self,
         address: IpAddr,
@@ -154,7 +154,7 @@ impl<'a> Ranking<'a> {
         ))
     }
 
-    /// The weights that the advertisements of an address give the nodes; `None` if they prefer none.
+    /// The weights that the advertisements of a VIP give the nodes; `None` if they prefer none.
     fn advertised(&mut self, address: IpAddr) -> Option<Weights> {
         let mut preferring = covering(self.state, address);
         preferring.retain(|a| !a.preferred_nodes.is_empty());
@@ -185,7 +185,8 @@ fn survives_move(service: &Service) -> bool {
     service.affinity_seconds.is_none() && service.ports.iter().all(is_safe)
 }
 
-/// How many of the Services on a shared address have the policy Local and an endpoint on a node, by node. Any node serves the others.
+/// For each node, how many Services on a shared VIP have `externalTrafficPolicy: Local` and an endpoint there. Any node serves the
+/// other Services.
 fn served(state: &State, address: IpAddr) -> BTreeMap<&str, u32> {
     let services: Vec<&Service> = state.services(address).collect();
     let mut served = BTreeMap::new();
@@ -201,7 +202,7 @@ fn served(state: &State, address: IpAddr) -> BTreeMap<&str, u32> {
     served
 }
 
-/// The nodes with a ready endpoint under the policy Local, if another node has only terminating ones.
+/// The nodes with a ready endpoint for `externalTrafficPolicy: Local`, if another node has only terminating endpoints.
 fn ready_nodes(state: &State, address: IpAddr) -> BTreeSet<&str> {
     let endpoints = || {
         let services = state.services(address);

@@ -1,7 +1,7 @@
-//! Which members do not reach the endpoints of an address while another does. Pure.
+//! Which members do not reach the endpoints of a VIP while another does. Pure.
 //!
-//! When a node with endpoints dies or comes back, the members find that out one after another. So a difference counts only once it has
-//! lasted: a router would otherwise divide all connections anew, twice and for nothing.
+//! Members notice at different times that a node with endpoints has failed or recovered. A difference therefore affects the ranking
+//! only after a delay; otherwise a router would needlessly rehash all connections twice.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,13 +14,14 @@ use crate::ownership::message::NodeName;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unserved {
-    /// For each bucket and member, when the difference begins to count. `None`: it does.
+    /// For each bucket and member, when the difference takes effect. `None`: already in effect.
     differences: BTreeMap<usize, BTreeMap<NodeName, Option<Duration>>>,
     deadline: Option<Duration>,
 }
 
 impl Unserved {
-    /// Takes in what each live member does not reach. `are_all`: no other members may be serving. Returns whether a rank has changed.
+    /// Records each live member's unserved VIP buckets. `are_all`: no other members may be serving. Returns whether a rank has
+    /// changed.
     pub(crate) fn set(
         &mut self,
         members: &[(&NodeName, Buckets)],
@@ -49,7 +50,7 @@ impl Unserved {
             .any(Option::is_none)
     }
 
-    /// Returns whether a rank has changed.
+    /// Applies the differences whose delay has elapsed. Returns whether a rank has changed.
     pub(crate) fn tick(&mut self, now: Duration) -> bool {
         if self.deadline.is_none_or(|at| at > now) {
             return false;

@@ -21,7 +21,7 @@ use crate::ranking::{Ranking, Unserved};
 use crate::serving::{self, LocalNode};
 use crate::state::State;
 
-/// Gives the share 0 to an address that other nodes serve better, and names only these.
+/// Sets the candidate's share to 0 if this node is drained or other nodes serve the VIP better, and lists only the better nodes.
 fn rank(candidate: &mut Candidate, address: IpAddr, ranking: &mut Ranking<'_>, is_drained: bool) {
     let mut better = ranking.better_nodes(address, is_drained);
     if let (Some(better), Some(able)) = (&mut better, &candidate.nodes) {
@@ -42,12 +42,12 @@ pub(super) struct BgpFeed {
     is_complete: bool,
     sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
     to: Option<Arc<delta::Sender<InputKey, Input>>>,
-    /// `None`: BGP has never been configured, and so costs nothing.
+    /// The node context last sent to BGP. `None`: BGP has never been configured, and so costs nothing.
     sent: Option<NodeContext>,
     is_node_stale: bool,
     routers: BTreeMap<String, u64>,
     pending: Delta<InputKey, Input>,
-    /// The addresses that wait for an endpoint on this node.
+    /// The VIPs that wait for an endpoint on this node.
     without_endpoint: BTreeSet<IpAddr>,
 }
 
@@ -70,19 +70,19 @@ impl BgpFeed {
         self.to.is_some() && (self.sent.is_some() || state.bgp().is_used())
     }
 
-    /// This node, the members or the objects may have changed.
+    /// Marks the node context for resending, because this node, the members or the objects may have changed.
     pub(super) fn mark_stale(&mut self) {
         self.is_node_stale = true;
     }
 
-    /// Returns whether all addresses must be decided again.
+    /// Records whether this node is drained. Returns whether all VIPs must be re-evaluated.
     pub(super) fn set_drained(&mut self, is_drained: bool, state: &State) -> bool {
         let is_news = is_drained != self.is_drained;
         self.is_drained = is_drained;
         is_news && self.is_active(state)
     }
 
-    /// Takes in the sessions of the other members.
+    /// Publishes the BGP sessions that other members report.
     pub(super) fn set_reports(&self, reports: &Reports) {
         let all = reports
             .iter()
@@ -90,7 +90,7 @@ impl BgpFeed {
         send_if_changed(&self.sessions, all.collect());
     }
 
-    /// The same for members of older versions, which send a bit for each router.
+    /// Records the BGP sessions of members on older versions, which send one bit per router.
     pub(super) fn set_lans(&mut self, lans: Option<&Lans>) {
         if let Some(lans) = lans.filter(|lans| lans.routers != self.routers) {
             self.routers.clone_from(&lans.routers);
@@ -136,7 +136,8 @@ impl BgpFeed {
         }
     }
 
-    /// Call it when every address is decided. `is_pending`: the proxy or the ranking is about to change the decisions.
+    /// Sends the pending changes to BGP. Call once every VIP is evaluated. `is_pending`: the proxy or the ranking is about to change
+    /// the decisions.
     pub(super) fn send(
         &mut self,
         state: &State,

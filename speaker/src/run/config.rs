@@ -43,25 +43,24 @@ pub struct SpeakerConfig {
     pub external_ips: bool,
     /// This node's own proxy can take part in direct forwarding.
     pub can_steer: bool,
-    /// The default forwarding method of that proxy.
+    /// The default forwarding method of this node's proxy.
     pub forwarding: Forwarding,
     /// This node is listed as a member by hand, so it needs no Node object.
     pub listed: bool,
     /// Announce even if this Node has the label that excludes it from load balancers. Members may differ: each tells the others
     /// what it may announce.
     pub ignore_exclusion: bool,
-    /// Leave announced addresses to the kernel while the agent restarts. Do not set this if another proxy manages the kernel's
-    /// addresses.
+    /// Leave announced VIPs to the kernel while the agent restarts. Do not set this if another proxy manages the kernel's VIPs.
     pub leave_addresses: bool,
-    /// Ask the LAN who has an address before it is announced for the first time.
+    /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
     /// How often an announcement is repeated.
     pub pace: Pace,
-    /// The most ARP frames that the node sends on an interface in a second.
+    /// The maximum number of ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
     /// The VIPs that another load balancer announced from this node. They stay here if possible.
     pub inherited: Vec<IpAddr>,
-    /// Where the speaker counts.
+    /// The per-VIP counters that the speaker updates.
     pub meter: Meter,
 }
 
@@ -90,32 +89,32 @@ impl SpeakerConfig {
     }
 }
 
-/// What is asked of the node on a machine, by an administrator or by what runs beside it.
+/// Drain and rebalance requests for this node, from an administrator or from the other proxy's health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Orders {
-    /// Other nodes take over its addresses.
+    /// This node is drained, so other nodes take over its VIPs.
     pub drained: bool,
-    /// The addresses of all nodes are spread evenly.
+    /// The VIPs of all nodes are spread evenly.
     pub rebalance: bool,
-    /// The proxy beside this node does not serve, so other nodes take over its addresses too.
+    /// The other service proxy on this node is not serving, so other nodes take over this node's VIPs.
     pub unserved: bool,
 }
 
-/// An address that waits until the other proxy reports endpoints at these health check node ports.
+/// A VIP that waits until the other proxy reports endpoints at these health check node ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// The address.
+    /// The VIP that waits for the health check.
     pub address: IpAddr,
-    /// The ports of its Services, on this node.
+    /// The health check node ports of the VIP's Services, on this node.
     pub ports: Vec<SocketAddr>,
 }
 
 /// Why the speaker stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// It is expected back within seconds.
+    /// The speaker is expected back within seconds.
     Restart,
-    /// It stays away, so others take its addresses over first.
+    /// The speaker will stay down, so other nodes take over its VIPs first.
     Leave,
 }
 
@@ -126,23 +125,23 @@ pub struct SpeakerWiring {
     pub batches: mpsc::Receiver<Batch>,
     /// The members, including this node, each with its listening address if that is known.
     pub members: watch::Receiver<BTreeMap<String, Option<IpAddr>>>,
-    /// The cluster's key, which may be exchanged.
+    /// The cluster's key, which may be rotated.
     pub key: watch::Receiver<Key>,
-    /// What an administrator asked of this machine.
+    /// Drain and rebalance requests for this node.
     pub orders: watch::Receiver<Orders>,
     /// The addresses that this node's proxy has programmed; complete after its first pass. `None`: our proxy does not run on this
     /// node.
     pub programmed: Option<delta::Receiver<IpAddr, ()>>,
-    /// The address of each [`Check`] that is over, whatever the other proxy said.
+    /// The VIP of each finished [`Check`], whatever its result.
     pub checked: mpsc::Receiver<IpAddr>,
     /// Payloads of the node for other members, at most [`crate::ownership::message::MAX_OPAQUE`] bytes. They may be lost.
     pub opaque_out: mpsc::Receiver<(NodeName, Vec<u8>)>,
     /// Payloads from other members.
     pub opaque_in: mpsc::Sender<(NodeName, Vec<u8>)>,
-    /// What is known besides the addresses, at most every 50 ms.
+    /// The speaker's status without the VIPs, published at most every 50 ms.
     pub snapshot: watch::Sender<Snapshot>,
-    /// What is known about each address of a Service, if it changed; `None`: no Service has the address any more. At most every
-    /// 50 ms, before the snapshot of that moment.
+    /// The status of each VIP that changed; `None` if no Service has the VIP any more. Published at most every 50 ms, before the
+    /// matching snapshot.
     pub addresses: delta::Sender<IpAddr, Arc<Address>>,
     /// Gets a value (or its sender is dropped) when the speaker is to stop.
     pub stop: watch::Receiver<Option<Stop>>,

@@ -1,7 +1,7 @@
-//! When ownership learns what this node may announce.
+//! Decides when this node's eligibility is passed to ownership.
 //!
-//! It learns nothing before the proxy's first pass is over and the LAN was asked about every address: a restarted node would seem to
-//! have lost the right to announce what it announced.
+//! Eligibility is withheld until the proxy's first pass is complete and every VIP has been probed. Otherwise a restarted node would
+//! appear ineligible for the VIPs that it announced.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,21 +14,21 @@ use crate::ownership::Event;
 use crate::ownership::machine::Moved;
 use crate::stale::Dirty;
 
-/// How long a starting node asks the LAN about addresses before it takes part with the answers that it has.
+/// How long a starting node waits for conflict probes before it proceeds with the results so far.
 const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What this node's proxy has programmed.
+/// The IPs that this node's proxy has programmed.
 #[derive(Debug, Default)]
 struct Programmed {
     addresses: BTreeSet<IpAddr>,
-    /// Its first pass is over.
+    /// The proxy's first pass is complete.
     complete: bool,
 }
 
 /// Holds eligibility back until it is complete, and passes only its changes afterwards.
 #[derive(Debug, Default)]
 pub(super) struct EligibilityGate {
-    /// `None`: there is no proxy of ours.
+    /// `None` if ferrolb's proxy does not run on this node.
     programmed: Option<Programmed>,
     /// When the gate opens although probes are under way.
     deadline: Option<Duration>,
@@ -36,7 +36,7 @@ pub(super) struct EligibilityGate {
 }
 
 impl EligibilityGate {
-    /// Takes in what the proxy has programmed, and marks the addresses that this concerns.
+    /// Applies changes to the proxy's programmed IPs, and marks the affected VIPs as dirty.
     pub(super) fn set_programmed(&mut self, told: &delta::Receiver<IpAddr, ()>, dirty: &mut Dirty) {
         let (changes, complete) = told.take_all();
         let programmed = self.programmed.get_or_insert_default();
@@ -68,7 +68,7 @@ impl EligibilityGate {
         }
     }
 
-    /// The programmed addresses; none before the proxy's first pass is over. `None`: there is no proxy of ours.
+    /// The programmed VIPs; none before the proxy's first pass is over. `None`: there is no proxy of ours.
     pub(super) fn programmed(&self) -> Option<&BTreeSet<IpAddr>> {
         static NONE: BTreeSet<IpAddr> = BTreeSet::new();
         self.programmed.as_ref().map(|p| match p.complete {
@@ -77,7 +77,7 @@ impl EligibilityGate {
         })
     }
 
-    /// What to tell the machine after eligibility has `moved`. `all` gives every eligible address.
+    /// The event, if any, that reports an eligibility change to the state machine. `all` gives every eligible VIP.
     pub(super) fn pass(
         &mut self,
         moved: Moved,

@@ -1,4 +1,4 @@
-//! Takes in changed objects a part at a time: a heartbeat must not wait for a first list. Pure.
+//! Applies object changes in chunks, so that the initial list never delays a heartbeat. Pure.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -13,24 +13,24 @@ use crate::state::State;
 pub(super) const MAX_CHANGES_PER_STEP: usize = 256;
 pub(super) const MAX_NEW_ADDRESSES_PER_STEP: usize = 1024;
 
-/// All changes that were waiting are in the state.
+/// The result of applying all pending changes.
 #[derive(Debug)]
 pub(super) struct Applied {
-    /// The addresses that came and went with them.
+    /// The VIPs that the changes added and removed.
     pub moved: Moved,
-    /// They were the first list.
+    /// The changes were the initial list.
     pub first: bool,
-    /// There were any.
+    /// At least one change was applied.
     pub any: bool,
 }
 
-/// What has not been taken in yet. Nothing is decided from a part of a list.
+/// Object changes that have not been applied yet. No decision is based on a partial list.
 #[derive(Debug, Default)]
 pub(super) struct Intake {
     changes: VecDeque<Change>,
-    /// New addresses that ownership has not been given yet.
+    /// New VIPs that ownership has not been given yet.
     addresses: BTreeSet<IpAddr>,
-    /// The first list is taken in.
+    /// The initial list has been applied.
     began: bool,
 }
 
@@ -39,7 +39,7 @@ impl Intake {
         self.changes.extend(batch.changes);
     }
 
-    /// Whether anything waits.
+    /// Whether any changes or new VIPs are pending.
     pub(super) fn is_busy(&self) -> bool {
         !self.changes.is_empty() || !self.addresses.is_empty()
     }
@@ -62,7 +62,7 @@ impl Intake {
         })
     }
 
-    /// The next part of the new addresses. Take all of them before the next [`Intake::apply`], which may remove one again.
+    /// The next part of the new VIPs. Take all of them before the next [`Intake::apply`], which may remove one again.
     pub(super) fn next_addresses(&mut self) -> BTreeSet<IpAddr> {
         portion(&mut self.addresses, MAX_NEW_ADDRESSES_PER_STEP)
     }

@@ -1,5 +1,4 @@
-//! What the interfaces and routes of this machine say about addresses: which no Service may have, and which addresses of Services are on
-//! an interface by mistake.
+//! Uses this host's interfaces and routes to find IPs that no Service may use, and VIPs that are on an interface by mistake.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,12 +18,12 @@ use crate::snapshot::Reserved;
 use crate::stale::Stale;
 use crate::state::State;
 
-/// A node's report has little room. It names addresses outside the pools, which a new pool may have, only up to this size.
+/// The size limit for listing reserved IPs outside the pools, which a future pool might contain. A node's report has little room.
 const MAX_RESERVED_ADDRESSES: usize = 32;
-/// The most addresses on interfaces that a status lists as problems.
+/// The maximum number of addresses on interfaces that a status lists as problems.
 const MAX_LISTED_PROBLEMS: usize = 8;
 
-/// How long the address of a control plane stays reserved after it has left this machine. Its next holder reports it by then.
+/// How long a control-plane VIP stays reserved after it has left this machine. Its next holder reports it by then.
 const CONTROL_PLANE_TTL: Duration = Duration::from_secs(600);
 
 /// Where this node has an address.
@@ -83,7 +82,7 @@ impl LocalAddresses {
         stale.snapshot |= self.reserve(state);
     }
 
-    /// Looks which addresses `ferrolb control-plane` holds here. Returns whether others are to be reserved now.
+    /// Records the control-plane VIPs on this host. Returns whether the set to reserve has changed.
     pub(super) fn see_control_planes(&mut self, links: &HostSnapshot, now: Duration) -> bool {
         let before = Vec::from_iter(self.control_planes.keys().copied());
         self.control_planes
@@ -93,8 +92,8 @@ impl LocalAddresses {
         !self.control_planes.keys().eq(&before)
     }
 
-    /// Services got and lost these addresses. Those of the `first` list may have been theirs for long: then they are on an interface by
-    /// mistake, or another load balancer put them there.
+    /// Records which new VIPs this node had before a Service got them. VIPs in the `first` list are exempt, because Services may have
+    /// had them for long: they are then on an interface by mistake, or another load balancer put them there.
     pub(super) fn services_changed(&mut self, moved: &Moved, first: bool) {
         let had = |a: &&IpAddr| !first && self.assigned.contains_key(*a);
         let older = &mut self.older_than_service;
@@ -117,7 +116,7 @@ impl LocalAddresses {
         if reserved.len() > MAX_RESERVED_ADDRESSES {
             let outside = reserved.iter().filter(|(a, _)| state.pool(**a).is_none());
             let is_used = |owner: &Owner| !matches!(owner, Owner::Network(_) | Owner::Broadcast(_));
-            // The ends of subnets go first, and gateways last.
+            // Drop subnet ends first and gateways last.
             let outside: BTreeSet<_> = outside
                 .map(|(a, owner)| (is_used(owner), *owner == Owner::Gateway, *a))
                 .collect();
@@ -133,12 +132,12 @@ impl LocalAddresses {
         changed
     }
 
-    /// That list.
+    /// The IPs that no Service may use.
     pub(super) fn reserved(&self) -> Arc<Reserved> {
         Arc::clone(&self.reserved)
     }
 
-    /// The first few addresses of Services that an interface on the LAN has. Logs each such address once, one line for each interface.
+    /// The first few Service IPs that an interface on the LAN has. Logs each such address once, one line for each interface.
     pub(super) fn report(&mut self, state: &State, ownership: View<'_>) -> Vec<Problem> {
         let all = self.assigned.iter();
         let all =

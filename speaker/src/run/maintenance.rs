@@ -1,4 +1,4 @@
-//! Turns what is asked of this node into events for the machine: to drain it, to spread the addresses evenly, and to stop.
+//! Turns drain, rebalance and stop requests into state machine events.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::ownership::message::Status;
 use crate::ownership::{Event, Machine};
 use crate::problem::Problem;
 
-/// What is asked of this node, by hand or by its Node object.
+/// The maintenance requests for this node, made by hand or through its Node object.
 #[derive(Debug, Default)]
 pub(super) struct Maintenance {
     orders: Orders,
@@ -36,7 +36,7 @@ impl Maintenance {
         has_changed
     }
 
-    /// That the proxy beside this node does not serve.
+    /// An `Unserved` problem if the other proxy on this node is not serving.
     pub(super) fn problem(&self, me: &str) -> Option<Problem> {
         self.orders.unserved.then(|| Problem::Unserved {
             node: me.to_owned(),
@@ -58,7 +58,7 @@ impl Maintenance {
         Some(Event::Drain(draining))
     }
 
-    /// The event that begins or ends an even spread of the addresses. An annotation counts until the time in it.
+    /// The event that starts or ends a rebalance. The Node annotation applies until the time that it contains.
     pub(super) fn balance(&self, node: Option<&Node>, machine: &Machine) -> Option<Event> {
         let until = node.and_then(|node| node.rebalance_until);
         let now = i64::try_from(clock::wall() / 1000).unwrap_or(i64::MAX);
@@ -92,7 +92,7 @@ impl Maintenance {
         }
         self.handing_over = true;
         Some(match lingers {
-            // What nobody takes stays, and is left to the kernel.
+            // VIPs that no other node takes stay here, and are left to the kernel.
             true => Event::Drain(true),
             false => Event::Eligible(BTreeSet::new()),
         })

@@ -56,7 +56,7 @@ pub(super) struct Node {
     bgp: BgpFeed,
     prober: Option<Prober>,
     reports: MemberReports,
-    /// The interface through which the members talk is up.
+    /// The interface for member traffic is up.
     has_carrier: bool,
     hand_back: Option<HandBackFeed>,
     loopback: Option<watch::Sender<LoopbackVip>>,
@@ -84,7 +84,7 @@ fn local_node<'a>(config: &'a SpeakerConfig, gate: &'a EligibilityGate) -> Local
 }
 
 impl Node {
-    /// A node that knows nothing yet. What arrives on the LAN goes to `frames`, and from there to [`Node::frame`].
+    /// Creates the speaker's empty state. Frames from the LAN go to `frames`, and from there to [`Node::frame`].
     pub(super) fn new(
         config: SpeakerConfig,
         wiring: &mut SpeakerWiring,
@@ -149,7 +149,7 @@ impl Node {
         Ok(node)
     }
 
-    /// BGP has sessions with these routers now.
+    /// Sets the routers with which this node has a BGP session.
     pub(super) fn set_routers(&mut self, routers: BTreeSet<IpAddr>) {
         self.reports.set_routers(routers);
     }
@@ -374,8 +374,8 @@ impl Node {
         }
     }
 
-    /// Lets this machine have the address of a control plane exactly while it announces it. After a crash, the address lasts for as
-    /// long as the others wait.
+    /// Keeps the control-plane VIP on the loopback interface exactly while this node announces it. After a crash, the VIP lasts as
+    /// long as the other members wait.
     fn make_local(&self, renews: bool) {
         self.hold_for(
             self.config.timers.crash_hold + HOUSEKEEPING_INTERVAL,
@@ -400,12 +400,12 @@ impl Node {
         self.stale.snapshot |= self.problems.set_sockets(problems);
     }
 
-    /// Receives changed objects, which the next steps take in.
+    /// Queues object changes for the next steps to apply.
     pub(super) fn batch(&mut self, batch: Batch) {
         self.intake.push(batch);
     }
 
-    /// Takes in a part of the changed objects, or gives the machine a part of the new addresses.
+    /// Applies a chunk of object changes, or passes a chunk of new VIPs to the state machine.
     fn take_in(&mut self) {
         let mut moved = Moved {
             added: self.intake.next_addresses(),
@@ -439,7 +439,7 @@ impl Node {
         !self.stale.eligibility.is_empty() && !self.maintenance.is_handing_over()
     }
 
-    /// Decides a part of the addresses that changed, and gives the machine what this node may announce.
+    /// Re-evaluates a chunk of the dirty VIPs, and passes this node's eligibility to the state machine.
     fn renew_eligibility(&mut self) {
         if !self.has_undecided() {
             return;
@@ -517,8 +517,8 @@ impl Node {
         }
     }
 
-    /// If this node just got its first endpoint for an address, another proxy may need a second more to serve it. The address waits for
-    /// that.
+    /// Holds a VIP back for a health check when this node gets its first endpoint, because another proxy may need a second more to
+    /// serve it.
     fn begin_health_check(&mut self, address: IpAddr) {
         if let Some(checks) = &self.checks
             && let Some(own) = self.ownership.view().members().own_address()
@@ -533,13 +533,13 @@ impl Node {
         }
     }
 
-    /// That wait is over.
+    /// Marks the other proxy's health check for `address` as finished.
     pub(super) fn end_health_check(&mut self, address: IpAddr) {
         self.state
             .end_health_check(address, &mut self.stale.eligibility);
     }
 
-    /// Takes in what the proxy has programmed.
+    /// Applies changes to the proxy's programmed IPs.
     pub(super) fn set_programmed(&mut self, told: &delta::Receiver<IpAddr, ()>) {
         self.gate.set_programmed(told, &mut self.stale.eligibility);
         self.renew_steering();
@@ -552,7 +552,7 @@ impl Node {
             .set_steering((steering, self.config.forwarding, kept, routers));
     }
 
-    /// Takes the list of members and their addresses.
+    /// Updates the member list in ownership, layer 2 and the object state.
     pub(super) fn set_members(&mut self, members: &BTreeMap<String, Option<IpAddr>>) {
         let update = self.ownership.set_members(members);
         self.follow(update);
@@ -565,12 +565,12 @@ impl Node {
         self.has_carrier = self.layer2.has_carrier(self.ownership.view());
     }
 
-    /// This node got another key.
+    /// Starts a rotation to a new member key.
     pub(super) fn set_key(&mut self, key: Key) {
         self.ownership.set_key(key);
     }
 
-    /// An administrator asked something of this machine, or took it back.
+    /// Applies or cancels a drain or rebalance request.
     pub(super) fn set_orders(&mut self, orders: Orders) {
         self.stale.snapshot |= self.maintenance.set_orders(orders);
         self.bgp.mark_stale();
@@ -598,7 +598,7 @@ impl Node {
         self.submit(spreader.tick(machine, &self.state, &self.config.timers, clock::now()));
     }
 
-    /// Handles what arrived on the LAN.
+    /// Handles a received frame or another packet socket event.
     pub(super) fn frame(&mut self, event: SocketEvent) {
         let now = clock::now();
         match event {
@@ -621,7 +621,7 @@ impl Node {
         }
     }
 
-    /// An interface changed.
+    /// Applies an interface change.
     pub(super) fn link(&mut self, change: LinkChange) {
         let had_carrier = self.layer2.has_carrier(self.ownership.view());
         match self.layer2.link_changed(change) {
@@ -718,12 +718,12 @@ impl Node {
         self.latest = self.latest.max(clock::now().saturating_sub(since));
     }
 
-    /// Whether changed objects have not been taken in yet. Nothing is reported from a part of a list.
+    /// Whether object changes are still being applied. Nothing is reported from a partial list.
     pub(super) fn is_taking_in(&self) -> bool {
         self.intake.is_busy()
     }
 
-    /// What must be reported again.
+    /// The state that must be re-evaluated or reported again.
     pub(super) fn stale(&self) -> &Stale {
         &self.stale
     }
@@ -734,7 +734,7 @@ impl Node {
         std::mem::take(&mut self.stale.addresses)
     }
 
-    /// Everything but the addresses as it is now; the next one is due when something changes again.
+    /// Builds the current status without the VIPs, and clears its stale flag.
     pub(super) fn snapshot(&mut self) -> Snapshot {
         self.stale.snapshot = false;
         let mut snapshot = self.ownership.snapshot(self.layer2.counters());

@@ -1,4 +1,5 @@
-//! Decides which problems are logged: each when it begins. A bad cable comes and goes, so those between members at most once a minute.
+//! Logs each problem when it begins. Connectivity problems between members are logged at most once a minute, because a bad link may
+//! flap.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use crate::log::RateLimit;
 use crate::problem::Problem;
 
-/// The problems that were there last time.
+/// The previously seen problems, so that only new ones are logged.
 #[derive(Debug, Default)]
 pub(super) struct ProblemLog {
     sockets: Vec<Problem>,
@@ -26,12 +27,12 @@ impl ProblemLog {
         has_changed
     }
 
-    /// Those problems.
+    /// The problems from the last attempt to open the sockets.
     pub(super) fn sockets(&self) -> &[Problem] {
         &self.sockets
     }
 
-    /// Those of these problems that are to be logged: members do not hear each other, and that is new.
+    /// Selects the new connectivity problems that should be logged now.
     pub(super) fn news<'p>(&mut self, problems: &'p [Problem], now: Duration) -> Vec<&'p Problem> {
         let of_connections = problems.iter().filter(|problem| {
             matches!(

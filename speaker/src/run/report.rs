@@ -1,4 +1,4 @@
-//! Passes what changed to the rest of the node.
+//! Publishes status changes to the rest of the agent.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,17 +11,17 @@ use crate::snapshot::Snapshot;
 
 /// The shortest interval between two reports.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(50);
-/// The most addresses that are reported in one step of the loop.
+/// The maximum number of VIPs that are reported in one step of the loop.
 const MAX_ADDRESSES_PER_STEP: usize = 512;
 
-/// Reports the addresses first and the snapshot last: whoever learns that this node settled finds out who announces what.
+/// Publishes the VIPs before the snapshot, so that a reader who sees this node settle already knows each VIP's announcer.
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
     began: Duration,
-    /// What is left of the report that is under way.
+    /// The VIPs still to be sent in the current report.
     addresses: BTreeSet<IpAddr>,
     snapshot: Option<Snapshot>,
-    /// This node had taken up its addresses when a report began.
+    /// This node had taken up its VIPs when a report began.
     has_started: bool,
 }
 
@@ -39,7 +39,7 @@ impl Reporter {
         }
     }
 
-    /// Sends the next portion.
+    /// Publishes the next chunk of VIPs, and the snapshot after the last chunk.
     pub(super) fn send(&mut self, node: &mut Node, wiring: &SpeakerWiring, now: Duration) {
         if self.snapshot.is_none() {
             self.began = now;
@@ -56,7 +56,7 @@ impl Reporter {
         }
     }
 
-    /// Sends everything at once.
+    /// Publishes all pending VIPs and the snapshot at once.
     pub(super) fn finish(mut self, node: &mut Node, wiring: &SpeakerWiring) {
         self.addresses.extend(&node.stale().addresses);
         wiring.addresses.send(node.addresses(self.addresses));

@@ -26,9 +26,9 @@ pub(super) struct MemberReports {
     newly_left_out: BTreeSet<String>,
     /// This node is taken to reach the pods of no other node.
     is_isolated: bool,
-    /// Its Node has been ready since this agent started. A kubelet is not ready before its network plugin is.
+    /// This node's Node has been Ready at some time since the agent started. A kubelet is not ready before its CNI plugin is.
     was_ready: bool,
-    /// The addresses whose endpoints this node does not reach.
+    /// The VIPs whose endpoints this node does not reach.
     addresses: BTreeSet<IpAddr>,
     /// The differences that move a VIP on layer 2, where a move can be undone.
     unserved: Unserved,
@@ -130,7 +130,7 @@ impl MemberReports {
         changed
     }
 
-    /// The addresses with an endpoint on a node that was left out since the last call.
+    /// The VIPs with an endpoint on a node that was left out since the last call.
     pub(super) fn take_outdated(&mut self, state: &State) -> BTreeSet<IpAddr> {
         let nodes = std::mem::take(&mut self.newly_left_out);
         if nodes.is_empty() {
@@ -166,7 +166,8 @@ impl MemberReports {
         }
     }
 
-    /// Returns whether a rank has changed. `is_bgp_starting`: this agent has announced no route yet.
+    /// Compares the members' reports, and returns whether a rank has changed. `is_bgp_starting`: this agent has announced no route
+    /// yet.
     pub(super) fn compare(
         &mut self,
         machine: &Machine,

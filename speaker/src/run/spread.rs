@@ -1,4 +1,4 @@
-//! Rule 30: has the agent look for flows to the addresses that members should get which have started late.
+//! Rule 30: asks the agent which VIPs have no flows, so that they can move to members that started late.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,11 +11,11 @@ use crate::ownership::timers::Timers;
 use crate::ownership::{Event, Machine};
 use crate::state::State;
 
-/// Addresses, and where to send those that surely have no flows. Internal.
+/// The VIPs to check, and a channel for returning those that certainly have no flows. Internal.
 #[doc(hidden)]
 pub type FlowCheck = (BTreeSet<IpAddr>, oneshot::Sender<Vec<IpAddr>>);
 
-/// Spreads addresses after a power cut. Internal.
+/// Spreads VIPs after a power cut. Internal.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Spreader {
@@ -27,7 +27,7 @@ pub struct Spreader {
 }
 
 impl Spreader {
-    /// `has_surplus` learns whether this node is left with addresses that others should have.
+    /// Creates the spreader. `has_surplus` publishes whether this node still has VIPs that belong on other nodes.
     pub fn new(checks: mpsc::Sender<FlowCheck>, has_surplus: watch::Sender<bool>) -> Self {
         Self {
             checks,
@@ -74,7 +74,7 @@ impl Spreader {
     }
 
     fn check(&mut self, machine: &Machine, state: &State) {
-        // An affinity outlasts its flows, and only this node's kernel has it.
+        // Session affinity outlives flows, and exists only in this node's kernel.
         let may_move = |a: &IpAddr| state.services(*a).all(|s| s.affinity_seconds.is_none());
         let addresses = BTreeSet::from_iter(machine.surplus().filter(may_move));
         let (tell, answer) = oneshot::channel();

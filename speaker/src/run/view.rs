@@ -1,4 +1,4 @@
-//! What the status says about an address, put together from ownership, layer 2 and the objects.
+//! Builds a VIP's status from ownership, layer 2 and the Kubernetes objects.
 
 use std::net::IpAddr;
 
@@ -22,7 +22,7 @@ pub(super) fn address(
     let reason = match (claim, ineligible) {
         (Some(_), _) => Reason::Announced,
         (None, Some(Reason::AddressOwned)) if state.is_lent(address) => Reason::Programmed,
-        // Without an interface it hears no member either.
+        // Report this before `NotSettled`: without an interface, the node cannot reach other members either.
         (None, Some(Reason::NoInterface)) => Reason::NoInterface,
         _ if !ownership.machine().is_settled() => Reason::NotSettled,
         (None, Some(reason)) => reason,

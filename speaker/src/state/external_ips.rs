@@ -19,23 +19,23 @@ use ipnet::IpNet;
 pub(super) struct ExternalIps {
     /// This node's own proxy serves externalIPs. Otherwise nobody knows which are served, and nothing is recorded.
     are_served: bool,
-    /// With the present KubeProxyConfiguration, kube-proxy would not answer ARP for them.
+    /// With the current KubeProxyConfiguration, kube-proxy would not answer ARP for externalIPs.
     is_arp_strict: bool,
     services: BTreeMap<ObjectKey, Arc<Service>>,
     ownership: Ownership,
-    /// The addresses that take part.
+    /// The externalIPs that take part in the election.
     current: BTreeSet<IpAddr>,
     /// The subnets of the interfaces that lead to a LAN.
     subnets: BTreeSet<IpNet>,
-    /// Stands in for an advertisement on those subnets. It restricts nothing.
+    /// The unrestricted advertisement that is implied for externalIPs in `subnets`.
     everywhere: L2Advertisement,
 }
 
-/// An address that takes part now and did not before (true), or the other way round.
+/// An IP that has joined (true) or left (false) the election.
 pub(super) type Transition = (IpAddr, bool);
 
 impl ExternalIps {
-    /// Those of a node whose own proxy serves them.
+    /// An empty set for a node whose own proxy serves externalIPs.
     pub(super) fn served() -> Self {
         Self {
             are_served: true,
@@ -43,7 +43,7 @@ impl ExternalIps {
         }
     }
 
-    /// Takes in a new, changed or deleted Service.
+    /// Applies a new, changed or deleted Service.
     pub(super) fn set_service(
         &mut self,
         key: &ObjectKey,
@@ -66,7 +66,7 @@ impl ExternalIps {
         self.review(given.chain(named.flat_map(|service| service.announceable_external_ips())))
     }
 
-    /// Takes in whether kube-proxy would answer ARP for them.
+    /// Records whether kube-proxy would answer ARP for externalIPs.
     pub(super) fn set_announced(&mut self, are_announced: bool) -> Vec<Transition> {
         self.is_arp_strict = !are_announced;
         let all: Vec<IpAddr> = self.ownership.externals().collect();
@@ -103,7 +103,7 @@ impl ExternalIps {
         self.current.iter().copied()
     }
 
-    /// Those of a Service.
+    /// The Service's externalIPs that take part in the election.
     pub(super) fn of(&self, key: &ObjectKey) -> impl Iterator<Item = IpAddr> {
         let service = self.services.get(key).into_iter();
         let named = service.flat_map(|service| service.announceable_external_ips());
@@ -122,8 +122,8 @@ impl ExternalIps {
         all.filter(move |service| service.announceable_external_ips().any(|a| a == address))
     }
 
-    /// The advertisement for an address outside the pools. One that is on no subnet of this node is routed to the nodes, or belongs
-    /// to somebody far away.
+    /// The implicit advertisement for an externalIP outside the pools. `None` if the IP is on none of this node's subnets: it is then
+    /// routed to the nodes, or belongs to a remote host.
     pub(super) fn advertisement(&self, address: IpAddr) -> Option<&L2Advertisement> {
         let is_near = || self.subnets.iter().any(|net| net.contains(&address));
         (self.contains(address) && is_near()).then_some(&self.everywhere)

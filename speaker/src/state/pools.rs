@@ -34,7 +34,7 @@ pub(crate) struct PoolInForce<'a> {
 }
 
 impl Pools {
-    /// Takes in a change of a pool, an advertisement or the old ConfigMap.
+    /// Applies a change to a pool, an advertisement or the legacy ConfigMap.
     pub(super) fn apply(&mut self, change: Change) {
         match change {
             Change::Upsert(Object::L2Advertisement(new)) => {
@@ -80,18 +80,18 @@ impl Pools {
 pub(super) struct PreviousPools {
     /// The pools when [`PreviousPools::update`] last ran.
     last: Arc<Pools>,
-    /// With the Services that had the address then.
+    /// For each VIP left without a pool, the previous pools and the Services that had the VIP then.
     left: BTreeMap<IpAddr, (Arc<Pools>, SmallSet<ObjectKey>)>,
 }
 
 impl PreviousPools {
-    /// The pool that last contained an address which is in none.
+    /// The previous pool of a VIP that is no longer in any pool.
     pub(super) fn of(&self, address: IpAddr) -> Option<PoolInForce<'_>> {
         self.left.get(&address)?.0.of(address)
     }
 
-    /// Takes in a change of the pools, and forgets the addresses that are in a pool again or that their Services have no more.
-    /// `services`: those of each address. `is_new`: no Service had the address before.
+    /// Applies a pool change, and forgets the VIPs that are in a pool again or that their Services have released. `services` maps each
+    /// VIP to its Services. `is_new`: no Service had the VIP before.
     pub(super) fn update(
         &mut self,
         pools: &Arc<Pools>,

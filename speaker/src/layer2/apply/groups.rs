@@ -1,5 +1,5 @@
-//! The groups in which neighbours ask for IPv6 addresses (RFC 4291 section 2.7.1). Joining one makes the interface receive its frames,
-//! and tells switches that look at MLD to forward them.
+//! Solicited-node multicast groups for IPv6 VIPs (RFC 4291 section 2.7.1). Joining a group makes the interface receive its frames, and
+//! makes MLD-snooping switches forward them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 use super::schedule::Binding;
 use crate::layer2::frame::ndp::solicited_node;
 
-/// A group on an interface.
+/// A multicast group and an interface index.
 type Group = (Ipv6Addr, u32);
 
 /// The joined groups. Addresses with the same last 24 bits share one.
@@ -27,7 +27,7 @@ struct Joined {
 }
 
 impl Groups {
-    /// An address is announced on an interface from now on.
+    /// Joins an IPv6 VIP's solicited-node group on the interface. Does nothing for IPv4.
     pub(crate) fn join(&mut self, (address, interface): Binding) -> io::Result<()> {
         let IpAddr::V6(v6) = address else {
             return Ok(());
@@ -60,7 +60,7 @@ impl Groups {
         failed.collect()
     }
 
-    /// An address is no longer announced there.
+    /// Leaves a VIP's solicited-node group, unless another VIP on the interface shares it.
     pub(crate) fn leave(&mut self, (address, interface): Binding) {
         let IpAddr::V6(v6) = address else { return };
         let group = (solicited_node(v6), interface);

@@ -1,7 +1,7 @@
 //! Leaves announced addresses on the interface while the agent restarts, so that the kernel answers for them.
 //!
-//! The kernel answers questions about the addresses of its interfaces on its own. The address gets the hold as its valid lifetime and a
-//! preferred lifetime of 0: it is never chosen as a source address, and it expires by itself if the agent does not come back.
+//! The kernel answers ARP and NDP for any IP on its interfaces. The VIP gets the hold time as its valid lifetime and a preferred
+//! lifetime of 0, so it is never chosen as a source IP, and it expires if the agent does not return.
 //!
 //! The requests have a connection of their own. It has no subscriptions, so reports about interfaces never crowd out an answer. The
 //! speaker's loop waits for none of them while it runs, and not for long when it stops.
@@ -59,7 +59,7 @@ pub(crate) async fn remove_all(bindings: Vec<Binding>) {
         for binding in bindings {
             match remove(&handle, binding).await {
                 Ok(true) => _ = gone.insert(binding.0),
-                // It was removed before, or it has expired; the kernel's news of that has not been read yet.
+                // The IP was already removed or has expired; the netlink notification has not been read yet.
                 Ok(false) => {}
                 Err(e) => _ = refused.entry(e.to_string()).or_default().insert(binding.0),
             }
@@ -78,7 +78,7 @@ pub(crate) async fn remove_all(bindings: Vec<Binding>) {
     }
 }
 
-/// Leaves addresses to the kernel for `hold`. Logs what did not work.
+/// Adds the VIPs to their interfaces for `hold`, so that the kernel answers for them. Logs failures.
 pub(crate) async fn leave_all(bindings: Vec<Binding>, hold: Duration) {
     if bindings.is_empty() {
         return;
@@ -107,14 +107,14 @@ async fn in_time(work: impl Future<Output = io::Result<()>>) -> io::Result<()> {
     done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// A connection for requests alone. It ends with the last copy of the handle.
+/// Opens a netlink connection without subscriptions. The connection closes when the last handle is dropped.
 pub(crate) fn connect() -> io::Result<Handle> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
     tokio::spawn(connection);
     Ok(handle)
 }
 
-/// The address, alone in its prefix.
+/// The netlink message for the VIP with a full-length prefix.
 fn message((address, interface): Binding) -> AddressMessage {
     match address {
         IpAddr::V4(v4) => AddressMessageBuilder::<Ipv4Addr>::new()
@@ -142,10 +142,10 @@ pub(crate) async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> 
         AddressAttribute::CacheInfo(lifetime),
         AddressAttribute::RoutePriority(LINGER_METRIC),
     ]);
-    // This node has announced the address until now, so its kernel need not ask first whether anybody has it.
+    // Skip duplicate address detection: this node has announced the VIP until now.
     message.header.flags = AddressHeaderFlags::Nodad;
     if interface == LOOPBACK {
-        // Network plugins ignore addresses of host scope. Without `Noprefixroute`, IPv6 keeps the prefix route of an address that is
+        // CNI plugins ignore addresses of host scope. Without `Noprefixroute`, IPv6 keeps the prefix route of an address that is
         // removed before it expires.
         message.header.scope = AddressScope::Host;
         message.attributes.push(AddressAttribute::Flags(
@@ -155,8 +155,8 @@ pub(crate) async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> 
     request.execute().await
 }
 
-/// Removes it again, because another node announces the address now. Removes only what [`leave`] added: an address alone in its
-/// prefix. Returns false if it was not there.
+/// Removes a lingering VIP that another node now announces. Matches only the full-length prefix that [`leave`] added. Returns false if
+/// the VIP was absent.
 pub(crate) async fn remove(handle: &Handle, binding: Binding) -> Result<bool, Error> {
     match handle.address().del(message(binding)).execute().await {
         Err(Error::NetlinkError(e)) if e.raw_code() == -libc::EADDRNOTAVAIL => Ok(false),

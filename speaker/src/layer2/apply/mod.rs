@@ -1,4 +1,4 @@
-//! What changes something on the LAN or in the kernel: frames, multicast groups, and addresses that are left to the kernel (`linger`).
+//! Layer-2 side effects: sending frames, joining multicast groups, and leaving VIPs to the kernel (`linger`).
 //!
 //! `schedule` says when announcements are due, and `queue` when a frame that is due leaves. [`FrameSender`] is the edge; `sockets` and,
 //! in tests, `Memory` implement it.
@@ -20,7 +20,7 @@ use crate::layer2::frame::arp::Mac;
 
 /// Sends frames.
 pub(crate) trait FrameSender {
-    /// The Ethernet address of an interface that frames can be sent on.
+    /// The MAC address of an interface that frames can be sent on.
     fn mac(&self, interface: u32) -> Option<Mac>;
 
     /// Sends a frame on an interface.

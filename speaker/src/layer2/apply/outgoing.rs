@@ -1,6 +1,6 @@
-//! The frames that a node sends, as they wait in a queue: what each is for, and how urgent that is. Pure.
+//! Queued outgoing frames, with their purpose and priority. Pure.
 //!
-//! The bytes are made when a frame leaves, with the Ethernet address that its interface has then.
+//! The bytes are made when a frame leaves, with the MAC address that its interface has then.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -12,22 +12,22 @@ use crate::layer2::frame::ndp::Ndp;
 /// A frame that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outgoing {
-    /// Asks a member or another station for a sign of life. Without an address to ask from, it has the form of a probe.
+    /// A liveness request to a member or another host. Without a source IP, it is sent as a probe.
     Question {
         about: IpAddr,
         from: Option<Ipv6Addr>,
     },
-    /// Answers this question.
+    /// The reply to this ARP or NDP request.
     Answer(Frame),
-    /// Says where an address is while the LAN may believe something else: after a takeover, or as a defence.
+    /// Announces a VIP while neighbour caches may be wrong: after a takeover, or as a defence.
     Announcement(IpAddr),
-    /// Asks whether a host has a new address, for the first time or `again`.
+    /// Probes whether a host already uses a new VIP, for the first time or `again`.
     Probe { address: IpAddr, again: bool },
-    /// Says again where an address is.
+    /// A repeated announcement of a VIP.
     Repetition(IpAddr),
-    /// The same as an ARP reply. Some stations learn only from that form.
+    /// An announcement in the form of an ARP reply. Some hosts learn only from that form.
     GratuitousReply(Ipv4Addr),
-    /// Asks whether a host has taken an announced address without a word.
+    /// Probes whether a host has silently taken an announced VIP.
     Check(IpAddr),
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum Urgency {
     Answer,
     /// Clients may be sending to the wrong node.
     Announcement,
-    /// Before the next kind, so that new addresses are served one by one and not all at the end.
+    /// Sent before first probes, so that new VIPs are served one by one and not all at the end.
     FurtherProbe,
     /// A new address waits.
     FirstProbe,
@@ -49,7 +49,7 @@ pub(crate) enum Urgency {
 }
 
 impl Outgoing {
-    /// The frames that announce an address in a round. So that stations do not forget it, one form of ARP is enough.
+    /// The frames that announce an address in a round. So that hosts do not forget it, one form of ARP is enough.
     pub(crate) fn round(address: IpAddr, round: Round) -> impl Iterator<Item = Self> {
         let first = match round {
             Round::First => Self::Announcement(address),
@@ -62,8 +62,8 @@ impl Outgoing {
         std::iter::once(first).chain(reply)
     }
 
-    /// The question for the Ethernet address of a station. `own` is this node's address on the interface. IPv6 needs it: a member that
-    /// is just starting would take a probe for a host that wants the same address, and would give the address up (RFC 4862 section
+    /// An ARP or NDP request for a host's MAC address. `own` is this node's address on the interface. IPv6 needs it: a member that is
+    /// just starting would take a probe for a host that wants the same address, and would give the address up (RFC 4862 section
     /// 5.4.3).
     pub(crate) fn resolution(station: IpAddr, own: Option<IpAddr>) -> Option<Self> {
         let from = match (station, own) {
@@ -75,7 +75,7 @@ impl Outgoing {
         Some(Self::Question { about, from })
     }
 
-    /// The address that it is about.
+    /// The frame's target IP.
     pub(crate) fn address(self) -> IpAddr {
         match self {
             Self::Answer(question) => question.target(),
@@ -99,12 +99,12 @@ impl Outgoing {
         }
     }
 
-    /// Whether it is worthless after a while, because whoever waits for it gives up.
+    /// Whether the frame expires in the queue, because its requester times out.
     pub(crate) fn expires(self) -> bool {
         self.urgency() <= Urgency::Answer
     }
 
-    /// The frame from the station `mac`. `None` for an answer to what is no question.
+    /// Builds the frame with source `mac`. `None` for an `Answer` to a frame that is not a request.
     pub(crate) fn frame(self, mac: Mac) -> Option<Frame> {
         match self {
             Self::Question {

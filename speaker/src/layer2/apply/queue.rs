@@ -1,7 +1,7 @@
 //! The frames that are due on an interface, most urgent first. Its clock and its sender are arguments.
 //!
-//! A frame waits while the kernel does not take it, and while a limit of the rate holds it back. What is due again meanwhile is not
-//! added again, so a slow link carries fewer repetitions and every address gets its turn.
+//! A frame stays queued while the kernel rejects it or the rate limit delays it. A frame that is already queued is not added again, so
+//! a slow link carries fewer repeats and every VIP gets its turn.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,13 +12,14 @@ use std::time::Duration;
 use super::FrameSender;
 use super::outgoing::{Outgoing, Urgency};
 
-/// The frames that a limit allows in a second are spread over this time. The rest is for delays on the way to the switch, which counts.
+/// The period over which one second's allowance of frames is spread. The margin covers jitter on the way to the switch, which enforces
+/// the limit.
 const LIMIT_PERIOD: Duration = Duration::from_millis(1050);
 /// The pause after a frame that could not be sent.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// How long a station waits for an answer: Linux asks three times, a second apart.
+/// How long a host waits for a reply: Linux sends three requests, a second apart.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(3);
-/// Anybody can ask, so answers must neither fill the memory nor take every turn.
+/// Limits queued replies. Any host can send requests, so replies must neither exhaust memory nor starve other frames.
 const MAX_WAITING_ANSWERS: usize = 1024;
 const MAX_ANSWERS_IN_A_ROW: u32 = 3;
 
@@ -29,49 +30,49 @@ pub(crate) type Due = (u32, Outgoing);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permit {
     Now,
-    /// It keeps its place.
+    /// The frame keeps its place in the queue.
     Later,
     Never,
 }
 
-/// What became of a frame in its turn.
+/// The outcome of an attempt to send a queued frame.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The kernel took it.
+    /// The kernel accepted the frame.
     Sent,
-    /// The kernel did not take it. It stays due.
+    /// The kernel rejected the frame, which stays queued.
     Failed(io::Error),
-    /// Nobody waits for it any more.
+    /// The frame was discarded because its requester has timed out.
     Expired,
-    /// It was not permitted, or its interface has no socket.
+    /// The frame was not permitted, or its interface has no socket.
     Dropped,
 }
 
-/// A frame's turn.
+/// One attempt to send a queued frame.
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub due: Due,
     pub outcome: Outcome,
-    /// For how long it had been due.
+    /// How long the frame had been queued.
     pub waited: Duration,
 }
 
 impl Turn {
-    /// Whether the frame has waited for longer than a station waits for an answer.
+    /// Whether the frame has waited for longer than a host waits for an answer.
     pub(crate) fn is_late(&self) -> bool {
         self.waited >= ANSWER_LIFETIME
     }
 }
 
-/// The frames of one protocol that take the same way out.
+/// The send queue for one protocol on one egress device.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    /// The least time between two frames. They are never sent in bursts, so an urgent one waits no longer than this.
+    /// The minimum time between two frames. They are never sent in bursts, so an urgent one waits no longer than this.
     spacing: Duration,
     not_before: Duration,
-    /// No list is empty.
+    /// The queued frames by priority. No list is empty.
     order: BTreeMap<Urgency, VecDeque<Due>>,
-    /// The same frames, each with the time since which it is due.
+    /// When each queued frame became due.
     since: BTreeMap<Due, Duration>,
     answers_in_a_row: u32,
 }
@@ -108,7 +109,7 @@ impl Queue {
         (!self.order.is_empty()).then_some(self.not_before)
     }
 
-    /// Whether a new queue would do the same.
+    /// Whether the queue is empty and has no pending delay, so that it can be dropped.
     pub(crate) fn is_idle(&self, now: Duration) -> bool {
         self.order.is_empty() && self.not_before <= now
     }
@@ -157,7 +158,7 @@ impl Queue {
             }
         }
         if matches!(outcome, Outcome::Sent) && !self.spacing.is_zero() {
-            // From after the frame has left: the thread may have been interrupted.
+            // Read the clock again after sending, because the thread may have been preempted.
             self.not_before = clock() + self.spacing;
         }
         Some(Turn {

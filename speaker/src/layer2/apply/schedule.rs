@@ -1,7 +1,7 @@
 //! When announcements are due. Pure.
 //!
-//! It starts with a burst. The first rounds come close together, because every lost frame prolongs an outage; the rest follow
-//! MetalLB (every 1.1 s for 5 s). After that it is one round a minute, because switches and neighbour tables forget.
+//! Announcing a VIP starts with a burst. The first rounds come close together, because every lost frame prolongs an outage; the rest
+//! follow MetalLB (every 1.1 s for 5 s). After that it is one round a minute, because switches and neighbour tables forget.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,13 +11,13 @@ use ferrolb_api::internal::ip_bits;
 
 /// The first rounds, in milliseconds after the start.
 const FIRST_ROUNDS_MS: [u64; 3] = [0, 100, 500];
-/// The most rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand addresses.
+/// The maximum number of rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand VIPs.
 const MAX_ROUNDS_PER_STEP: usize = 256;
 
 /// One in so many rounds after the burst is a [`Round::Check`]: conflicts are forgotten after five minutes, so it comes more often.
 const ROUNDS_PER_CHECK: u32 = 4;
 
-/// Rounds after a burst are due at multiples of this. So a node with thousands of addresses wakes for many of them at once.
+/// Rounds after a burst are due at multiples of this. So a node with thousands of VIPs wakes for many of them at once.
 const REFRESH_SLOT: Duration = Duration::from_secs(1);
 
 /// How often an announcement is repeated.
@@ -52,7 +52,7 @@ impl Pace {
         (round < self.repeat).then_some(at)
     }
 
-    /// The first round after the burst. Addresses that were taken over together are refreshed at different times.
+    /// The delay before a VIP's first refresh after its burst. VIPs that were taken over together are refreshed at different times.
     fn first_refresh(&self, (address, _): Binding) -> Duration {
         // Steps of the golden ratio spread any number evenly.
         let permille = ip_bits(address) % 1000 * 617 % 1000;
@@ -63,20 +63,20 @@ impl Pace {
 /// Why a round is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Round {
-    /// Others have to learn where the address is now.
+    /// The first announcement, which tells neighbours the VIP's new location.
     First,
-    /// They may have missed that.
+    /// A repeat, in case neighbours missed the first announcement.
     Burst,
-    /// They know it, and must not forget it.
+    /// A periodic repeat that keeps neighbour caches from expiring.
     Refresh,
-    /// The same. And a host may have taken the address without a word: it answers if somebody asks for the address.
+    /// A refresh that also probes for a host that has silently taken the VIP.
     Check,
 }
 
-/// An address on an interface.
+/// An IP and an interface index.
 pub(crate) type Binding = (IpAddr, u32);
 
-/// The schedule of every announced address. The loop asks it at each step, so what is due is found without looking at the rest.
+/// The schedule of every announced VIP. The loop asks it at each step, so what is due is found without looking at the rest.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schedule {
     pace: Pace,
@@ -142,7 +142,6 @@ impl Schedule {
         self.order.insert((now, binding));
     }
 
-    /// Stops announcing.
     pub(crate) fn stop(&mut self, binding: Binding) {
         if let Some(plan) = self.plans.remove(&binding) {
             self.order.remove(&(plan.next, binding));
@@ -154,7 +153,7 @@ impl Schedule {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// What is due now, in the order in which it became due. If that is much, the rest is due in the next step.
+    /// The rounds that are due, oldest first. Any beyond `MAX_ROUNDS_PER_STEP` wait for the next call.
     pub(crate) fn due(&mut self, now: Duration) -> Vec<(Binding, Round)> {
         let mut due = Vec::new();
         while due.len() < MAX_ROUNDS_PER_STEP && self.next().is_some_and(|at| at <= now) {

@@ -17,7 +17,7 @@ use crate::layer2::link::choose::{Patterns, candidates};
 use crate::layer2::link::socket::{FrameSocket, Protocol, SocketError};
 use crate::problem::{Cause, Problem};
 
-/// What happened on a socket.
+/// An event on a packet socket.
 #[derive(Debug)]
 pub(crate) enum SocketEvent {
     /// A frame on this interface.
@@ -44,7 +44,7 @@ impl Drop for InterfaceSockets {
     }
 }
 
-/// The sockets.
+/// The open packet sockets, by interface index.
 #[derive(Debug)]
 pub(crate) struct Sockets {
     open: BTreeMap<u32, InterfaceSockets>,
@@ -115,7 +115,7 @@ impl Sockets {
         self.open.keys().copied().collect()
     }
 
-    /// The Ethernet address of each of them.
+    /// The MAC address of each interface that has a socket.
     pub(crate) fn macs(&self) -> BTreeMap<u32, Mac> {
         self.open.iter().map(|(i, open)| (*i, open.mac)).collect()
     }

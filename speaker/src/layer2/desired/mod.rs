@@ -1,4 +1,4 @@
-//! Which addresses this node may announce and on which interfaces, or why it may not. Pure.
+//! Which VIPs this node may announce and on which interfaces, or why it may not. Pure.
 //!
 //! The ownership machine decides which of the permitted nodes announces. The checks run in the order in which a user wants to
 //! read about them: first the configuration, then the node, its endpoints, its proxy and its interfaces.
@@ -23,10 +23,10 @@ use crate::state::{PoolInForce, State};
 #[cfg(test)]
 mod tests;
 
-/// Indexes of the interfaces on which this node may announce an address, at least one. Otherwise the reason why it may not.
+/// Indexes of the interfaces on which this node may announce a VIP, at least one. Otherwise the reason why it may not.
 pub(crate) type Eligibility = Result<Interfaces, Reason>;
 
-/// The inputs besides the objects.
+/// The inputs to eligibility other than Kubernetes objects.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inputs<'a> {
     /// This node.
@@ -43,7 +43,7 @@ pub(crate) struct Inputs<'a> {
     pub topology: &'a Topology,
 }
 
-/// The full pass: computes the answer for every address. [`refresh`] must end at the same.
+/// Computes the eligibility of every VIP in a full pass. [`refresh`] must reach the same result.
 #[cfg(test)]
 pub(crate) fn desired(state: &State, inputs: Inputs<'_>) -> BTreeMap<IpAddr, Eligibility> {
     state
@@ -52,17 +52,16 @@ pub(crate) fn desired(state: &State, inputs: Inputs<'_>) -> BTreeMap<IpAddr, Eli
         .collect()
 }
 
-/// The answers that changed: the addresses, and those of them that this node may announce now and could not before, or the other
-/// way round.
+/// The VIPs whose eligibility changed on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EligibilityChanges {
-    /// Another answer than before.
+    /// VIPs whose interfaces or reason for ineligibility changed.
     pub answers: BTreeSet<IpAddr>,
-    /// Permitted now, or no longer.
+    /// VIPs that this node became, or ceased to be, eligible for.
     pub permitted: Moved,
 }
 
-/// Updates the answers. Only those of dirty addresses are computed again.
+/// Recomputes the eligibility of the `dirty` VIPs in `answers`.
 pub(crate) fn refresh(
     answers: &mut BTreeMap<IpAddr, Eligibility>,
     state: &State,
@@ -89,7 +88,7 @@ pub(crate) fn refresh(
     changed
 }
 
-/// The answer for one address.
+/// This node's eligibility for a VIP, including the result of conflict probes.
 pub(crate) fn eligible(state: &State, inputs: Inputs<'_>, address: IpAddr) -> Eligibility {
     let interfaces = permitted(state, inputs, address)?;
     match inputs.probes.verdict(address) {
@@ -100,7 +99,7 @@ pub(crate) fn eligible(state: &State, inputs: Inputs<'_>, address: IpAddr) -> El
     }
 }
 
-/// The answer for one address, if no host on the LAN has it.
+/// This node's eligibility for a VIP, assuming that no LAN host uses it.
 pub(crate) fn permitted(state: &State, inputs: Inputs<'_>, address: IpAddr) -> Eligibility {
     if state.owner(address).is_some() {
         return Err(Reason::AddressOwned);
@@ -120,7 +119,7 @@ pub(crate) fn permitted(state: &State, inputs: Inputs<'_>, address: IpAddr) -> E
         return Err(Reason::NodeNotSelected);
     }
     serving::endpoints(state, inputs.node.name, address)?;
-    // The proxy leaves an address alone that a host has.
+    // The proxy does not program a VIP that another host uses.
     let is_taken = || matches!(inputs.probes.verdict(address), Verdict::Taken(_));
     if !serving::is_programmed(inputs.node, address) && !is_taken() {
         return Err(Reason::NotProgrammed);
@@ -152,7 +151,7 @@ pub(crate) fn allowed(advertisements: &[&L2Advertisement]) -> Option<BTreeSet<St
     is_limited.then(|| named.collect())
 }
 
-/// The advertisements that cover an address.
+/// The advertisements that cover a VIP.
 pub(crate) fn covering(state: &State, address: IpAddr) -> Vec<&L2Advertisement> {
     let services: Vec<&Service> = state.services(address).collect();
     let Some(PoolInForce {
@@ -167,8 +166,8 @@ pub(crate) fn covering(state: &State, address: IpAddr) -> Vec<&L2Advertisement> 
     all
 }
 
-/// The advertisements that decide that this node may not announce the address: those that cover it but do not fit this node, or
-/// those that select its pool but not its Services.
+/// The advertisements that decide that this node may not announce the VIP: those that cover it but do not fit this node, or those that
+/// select its pool but not its Services.
 pub(crate) fn advertised(state: &State, address: IpAddr, reason: Reason) -> Advertised {
     let covering = match reason {
         Reason::NodeNotSelected | Reason::NoInterface => covering(state, address),

@@ -1,9 +1,8 @@
-//! Detects other stations that claim one of our addresses. Pure.
+//! Detects other hosts that claim one of our VIPs. Pure.
 //!
-//! A conflict never makes this node withdraw: the members decide who announces an address. A foreign frame is answered with one
-//! announcement (RFC 5227 section 2.4, at most one in 10 s) and reported at most once a minute. The defence waits a moment
-//! first: in a planned move, the successor's first frame may arrive before its claim, and that frame must be the last one on the
-//! LAN.
+//! A conflict never makes this node withdraw: the members decide who announces a VIP. A foreign frame is answered with one
+//! announcement (RFC 5227 section 2.4, at most one in 10 s) and reported at most once a minute. The defence waits a moment first: in a
+//! planned move, the successor's first frame may arrive before its claim, and that frame must be the last one on the LAN.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,9 +13,9 @@ use crate::layer2::frame::arp::Mac;
 
 /// Longer than the handover tail of the ownership protocol, so a node that still announces after it is the owner.
 const DEFEND_DELAY: Duration = Duration::from_millis(500);
-/// The least time between two defences (RFC 5227).
+/// The minimum time between two defences (RFC 5227).
 const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
-/// The same against a member that is not heard: it yields as soon as it sees a defence.
+/// The minimum time between defences against an unreachable member, which yields as soon as it sees one.
 const MEMBER_DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 /// A conflict that paused for this long begins anew.
 const CONFLICT_RESET_TIME: Duration = Duration::from_secs(10);
@@ -29,38 +28,38 @@ const CONFLICT_LIFETIME: Duration = Duration::from_secs(300);
 /// A foreign claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Conflict {
-    /// The other station that claims the address.
+    /// The other host that claims the VIP.
     mac: Mac,
-    /// Since when it claims it.
+    /// When the other host began to claim the VIP.
     first: Duration,
-    /// When it last claimed it.
+    /// When the other host last claimed the VIP.
     last: Duration,
     due: Option<Duration>,
     defended: Option<Duration>,
     reported: Option<Duration>,
-    /// It was over before the wait was.
+    /// The claims came from a reachable member and stopped within `DEFEND_DELAY`.
     brief: bool,
     over: bool,
 }
 
-/// What to do about a conflict.
+/// An announcement that defends a VIP against a conflicting claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Defence {
-    /// Address and interface to announce once.
+    /// VIP and interface to announce once.
     pub binding: Binding,
-    /// The other station.
+    /// The other host.
     pub mac: Mac,
-    /// Whether to log it.
+    /// Whether to log the conflict.
     pub report: bool,
 }
 
-/// All conflicts. There is at most one for each address and interface that we announce, so a flood of foreign frames cannot fill the
+/// All conflicts. There is at most one for each VIP and interface that we announce, so a flood of foreign frames cannot fill the
 /// table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conflicts(BTreeMap<Binding, Conflict>);
 
 impl Conflicts {
-    /// A frame from `mac` claims an address that we announce on this interface.
+    /// Records that `mac` claims a VIP that this node announces on the interface, and schedules a defence.
     pub(crate) fn foreign(&mut self, binding: Binding, mac: Mac, now: Duration) {
         let c = self.0.entry(binding).or_insert(Conflict {
             mac,
@@ -84,7 +83,8 @@ impl Conflicts {
         }
     }
 
-    /// The same, about a member that this node does not hear. It is answered at once. Returns for how long the conflict has lasted.
+    /// Records a claim by an unreachable member and schedules a defence without `DEFEND_DELAY`. Returns how long the conflict has
+    /// lasted.
     pub(crate) fn unheard(&mut self, binding: Binding, mac: Mac, now: Duration) -> Duration {
         self.foreign(binding, mac, now);
         let Some(c) = self.0.get_mut(&binding) else {
@@ -100,8 +100,8 @@ impl Conflicts {
         self.0.values().filter_map(|c| c.due).min()
     }
 
-    /// What is due now, for the bindings that are still ours. A member that is heard may claim an address for a moment after it has handed
-    /// it over. That is answered, but it is no news.
+    /// The defences that are due for bindings that this node still announces. A reachable member may claim a VIP briefly after handing
+    /// it over; such a claim is answered but not reported.
     pub(crate) fn due(
         &mut self,
         now: Duration,
@@ -134,20 +134,19 @@ impl Conflicts {
         due
     }
 
-    /// Ends the conflicts with members that are heard and have claimed nothing for a while: a member that is heard again settles
-    /// them with this node.
+    /// Ends the conflicts with reachable members that have stopped claiming, because the ownership protocol resolves those.
     pub(crate) fn end(&mut self, now: Duration, heard: impl Fn(Mac) -> bool) {
         for c in self.0.values_mut().filter(|c| !c.over) {
             c.over = now > c.last + MEMBER_CONFLICT_TIMEOUT && heard(c.mac);
         }
     }
 
-    /// The addresses of conflicts that outlived the wait.
+    /// The VIPs with an active conflict that lasted beyond `DEFEND_DELAY`.
     pub(crate) fn addresses(&self) -> BTreeSet<IpAddr> {
         self.iter().map(|((a, _), _)| a).collect()
     }
 
-    /// Conflicts that outlived the wait and are not over: address and interface, and the other station.
+    /// The binding and the other host's MAC address for each active conflict that lasted beyond `DEFEND_DELAY`.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Binding, Mac)> {
         self.0
             .iter()

@@ -1,7 +1,7 @@
 //! Address conflict detection (RFC 5227): probes before the first announcement of an address, and its defence afterwards.
 //!
-//! The RFC knows only hosts. Here the other station may also be a member. One that this node hears is no obstacle, because the ownership
-//! protocol settles that. With one that it does not hear, these frames are all that the two have to agree by.
+//! The RFC covers only hosts, but here the other party may be a member. The ownership protocol resolves conflicts with a reachable
+//! member. With an unreachable member, frames on the LAN are the only way to agree.
 
 mod conflict;
 mod neighbour;
@@ -28,14 +28,14 @@ use conflict::Conflicts;
 use neighbour::Neighbours;
 use probe::{Probes, Verdict};
 
-/// How long this node leaves an address to a member that it does not hear, before it asks whether that member still has it.
+/// How long this node yields a VIP to an unreachable member before probing whether that member still has it.
 const YIELD_TIME: Duration = Duration::from_secs(10);
-/// The same for the one of the two with the lower name. If both gave an address up, this one takes it.
+/// The yield time for the member with the lower name, which takes the VIP if both members yielded.
 const YIELD_TIME_OF_LOWER_NAME: Duration = Duration::from_secs(3);
-/// How long a member that is not heard must claim an address before a node in the minority gives it up.
+/// How long an unreachable member must claim a VIP before a node in the minority yields it.
 const MINORITY_YIELD_DELAY: Duration = Duration::from_secs(1);
 
-/// Who else has the addresses of Services.
+/// Detects other hosts and members that use a VIP.
 #[derive(Debug)]
 pub(super) struct ConflictDetection {
     /// The members' UDP port, for messages.
@@ -48,7 +48,7 @@ pub(super) struct ConflictDetection {
     defences: u64,
     /// Addresses that a host turned out to have, by host.
     taken: AddressLog<Mac>,
-    /// Addresses that another station claims too, by station.
+    /// Addresses that another host claims too, by host.
     contested: AddressLog<Mac>,
 }
 
@@ -66,7 +66,7 @@ impl ConflictDetection {
         }
     }
 
-    /// What the probes have found.
+    /// The conflict probes and their verdicts.
     pub(super) fn probes(&self) -> &Probes {
         &self.probes
     }
@@ -80,13 +80,13 @@ impl ConflictDetection {
         self.neighbours.set_members(members.all());
     }
 
-    /// The Ethernet addresses that hellos and link states name.
+    /// Records the members' MAC addresses learned from hellos and link states.
     pub(super) fn set_macs(&mut self, macs: BTreeMap<Mac, NodeName>, dirty: &mut Dirty) {
         let new = self.neighbours.set_sealed(macs);
         dirty.add(self.probes.identified(&new));
     }
 
-    /// A frame says that `mac` has this address. Returns the member with that Ethernet address, if it is one.
+    /// Records that `mac` claims `address`. Returns the member with that MAC address, if any.
     pub(super) fn identify(
         &mut self,
         address: IpAddr,
@@ -99,13 +99,13 @@ impl ConflictDetection {
         self.neighbours.member(mac)
     }
 
-    /// The member with this Ethernet address, if it is known to be one's.
+    /// The known member with this MAC address, if any.
     pub(super) fn member(&self, mac: Mac) -> Option<&NodeName> {
         self.neighbours.member(mac)
     }
 
-    /// Another station claims an address, which this node announces on the interfaces `ours`. Returns whether this node yields it.
-    /// `gives_way` decides that against a member that is not heard; without it, the majority does.
+    /// Handles another host's claim to a VIP that this node announces on the interfaces `ours`. Returns whether this node yields the
+    /// VIP. Against an unreachable member, `gives_way` decides if set; otherwise the majority does.
     pub(super) fn claimed(
         &mut self,
         binding: Binding,
@@ -181,14 +181,14 @@ impl ConflictDetection {
         yields
     }
 
-    /// Takes an address as free without asking the LAN, unless there is a verdict already.
+    /// Marks a VIP as free without probing, if it has no verdict yet and `may_skip` allows it.
     pub(super) fn skip_probe(&mut self, address: IpAddr, may_skip: impl FnOnce() -> bool) {
         if self.probes.verdict(address) == Verdict::Unknown && may_skip() {
             self.probes.mark_free(address);
         }
     }
 
-    /// Ends the probes of those of these addresses that have an owner now: it has asked the LAN already.
+    /// Stops probing the VIPs that now have an owner, because the owner has already probed them.
     pub(super) fn reassigned(
         &mut self,
         addresses: &BTreeSet<IpAddr>,
@@ -209,8 +209,8 @@ impl ConflictDetection {
         self.probes.forget(address);
     }
 
-    /// Begins to ask whether hosts have these addresses, each on its interfaces. The answers of members whose Ethernet addresses
-    /// are not known would look like those of hosts, so this asks for those members too.
+    /// Starts conflict probes for each VIP on its interfaces. Also resolves members with unknown MAC addresses, whose replies would
+    /// otherwise look like those of foreign hosts.
     pub(super) fn begin_probes(
         &mut self,
         addresses: Vec<(IpAddr, Interfaces)>,
@@ -263,7 +263,7 @@ impl ConflictDetection {
             };
             match self.probes.verdict(address) {
                 Verdict::Taken(mac) => self.taken.add(mac, address),
-                // Its agent would have given the address up, so only its kernel answers.
+                // The member's agent would have released the VIP, so only its kernel is answering.
                 Verdict::Member(mac) if cannot_serve(mac) => self.probes.mark_free(address),
                 _ => {}
             }
@@ -274,7 +274,7 @@ impl ConflictDetection {
         dirty.add(due.decided);
     }
 
-    /// A probe has had its turn in the queue.
+    /// Records the outcome of an attempt to send a probe.
     pub(super) fn probed(&mut self, turn: &Turn, dirty: &mut Dirty, now: Duration) {
         let (interface, probe) = turn.due;
         let binding = (probe.address(), interface);

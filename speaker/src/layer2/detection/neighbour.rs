@@ -1,8 +1,8 @@
-//! Maps Ethernet addresses to members. Hellos and link states say whose they are. For a member of an older version or with another key,
+//! Maps MAC addresses to members. Hellos and link states say whose they are. For a member of an older version or with another key,
 //! only the frames of its kernel do. Pure.
 //!
-//! When a station claims one of our addresses and that station is a member, the message names it: a member that this node cannot
-//! talk to is a different fault from a stranger on the LAN. A member is also not a host to which an address must be left.
+//! When a host claims one of our addresses and that host is a member, the message names it: a member that this node cannot talk to is
+//! a different fault from a stranger on the LAN. A member is also not a host to which an address must be left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,36 +10,36 @@ use std::net::IpAddr;
 use crate::layer2::frame::arp::Mac;
 use crate::ownership::message::NodeName;
 
-/// The members' Ethernet addresses.
+/// The members' MAC addresses.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Neighbours {
     members: BTreeMap<IpAddr, NodeName>,
-    /// From ARP and neighbour discovery: one for each member.
+    /// The MAC address of each member IP, learned from ARP and NDP.
     macs: BTreeMap<IpAddr, Mac>,
     sealed: BTreeMap<Mac, NodeName>,
 }
 
 impl Neighbours {
-    /// Who the members are now, and at which addresses.
+    /// Sets the members and their IPs.
     pub(crate) fn set_members(&mut self, members: &BTreeMap<NodeName, Option<IpAddr>>) {
         let at = |(name, ip): (&NodeName, &Option<IpAddr>)| Some(((*ip)?, name.clone()));
         self.members = members.iter().filter_map(at).collect();
         self.macs.retain(|ip, _| self.members.contains_key(ip));
     }
 
-    /// What hellos and link states say. Returns the addresses that are new.
+    /// Sets the MAC addresses learned from hellos and link states. Returns the new ones.
     pub(crate) fn set_sealed(&mut self, macs: BTreeMap<Mac, NodeName>) -> BTreeSet<Mac> {
         let before = std::mem::replace(&mut self.sealed, macs);
         let all = self.sealed.keys().copied();
         all.filter(|mac| !before.contains_key(mac)).collect()
     }
 
-    /// A frame says that `mac` has this address. Returns whether that is new information about a member.
+    /// Records that `mac` claims `ip`. Returns whether a member's MAC address was learned or changed.
     pub(crate) fn heard(&mut self, ip: IpAddr, mac: Mac) -> bool {
         self.members.contains_key(&ip) && self.macs.insert(ip, mac) != Some(mac)
     }
 
-    /// The addresses of members whose Ethernet address is not known.
+    /// The addresses of members whose MAC address is not known.
     pub(crate) fn unheard(&self) -> impl Iterator<Item = IpAddr> {
         let sealed: BTreeSet<&NodeName> = self.sealed.values().collect();
         let all = self
@@ -50,7 +50,7 @@ impl Neighbours {
             .filter(|ip| !self.macs.contains_key(ip))
     }
 
-    /// The member with this Ethernet address, if a frame of it was heard.
+    /// The member with this MAC address, if a frame of it was heard.
     pub(crate) fn member(&self, mac: Mac) -> Option<&NodeName> {
         self.sealed.get(&mac).or_else(|| {
             let (ip, _) = self.macs.iter().find(|(_, m)| **m == mac)?;

@@ -1,12 +1,11 @@
-//! Asks the LAN whether a host has an address, before the first announcement of it (RFC 5227 section 2.1). Pure.
+//! Probes the LAN for a host that uses a VIP, before the VIP's first announcement (RFC 5227 section 2.1). Pure.
 //!
-//! The RFC waits for seconds, because the link of a host that just started may not forward yet. A node has been on its LAN for
-//! long, and a user waits for the address, so its three questions within 150 ms must be enough. A node asks only about
-//! addresses that, as far as it knows, no member announces, so a failover does not wait. About an address that a host has, it
-//! asks again from time to time.
+//! The RFC waits for seconds, because a freshly booted host's link may not forward yet. A node has long been on its LAN and a user is
+//! waiting for the VIP, so three probes within 150 ms must be enough. Only VIPs with no known announcer are probed, so failover does
+//! not wait. A VIP that a host uses is probed again periodically.
 //!
-//! A question may wait in a queue. The time for its answer begins when it has left on all interfaces, so an address is never free because
-//! nobody was asked.
+//! A probe may be queued. Its timeout starts only once it has been sent on all interfaces, so an unsent probe never makes a VIP look
+//! free.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,45 +15,44 @@ use crate::layer2::apply::schedule::Binding;
 use crate::layer2::diff::Interfaces;
 use crate::layer2::frame::arp::Mac;
 
-/// How many questions must go unanswered.
+/// How many probes must go unanswered before a VIP counts as free.
 const PROBE_COUNT: usize = 3;
-/// From a question that has left to the next one, or to the verdict.
+/// The delay from a sent probe to the next probe or the verdict.
 const PROBE_WAIT: Duration = Duration::from_millis(50);
-/// The pause before the next question about an address that a host has. It is longer if there are many such addresses: for each of
-/// them at least [`MIN_REPROBE_SPACING`].
+/// The delay before probing a VIP that a host uses again. With many such VIPs, it grows to [`MIN_REPROBE_SPACING`] per VIP.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_REPROBE_SPACING: Duration = Duration::from_millis(20);
-/// The most questions in one step of the loop.
+/// The maximum number of probes in one step of the loop.
 const MAX_PROBES_PER_STEP: usize = 256;
 
-/// What is known about an address.
+/// The result of probing a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// No host has it.
+    /// No host uses the VIP.
     Free,
-    /// The LAN has not been asked, or not long enough ago.
+    /// Probing has not started or not finished.
     Unknown,
-    /// The host with this Ethernet address has it.
+    /// The host with this MAC address uses the VIP.
     Taken(Mac),
-    /// The member with this Ethernet address announces it, and this node does not hear that member.
+    /// An unreachable member with this MAC address announces the VIP.
     Member(Mac),
 }
 
-/// The addresses about which the LAN was asked.
+/// The conflict probe state of each VIP.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Probes {
     free: BTreeSet<IpAddr>,
     asked: BTreeMap<IpAddr, Probe>,
-    /// Those whose last question has left, by the time of the next step.
+    /// The VIPs with no queued probe, by the time of their next step.
     order: BTreeSet<(Duration, IpAddr)>,
-    /// Members that this node does not hear and that have an address.
+    /// The MAC addresses of unreachable members that claim a VIP.
     members: BTreeSet<Mac>,
 }
 
 #[derive(Clone, Debug)]
 struct Probe {
     on: Interfaces,
-    /// Where the last question has not left yet.
+    /// The interfaces on which the last probe is still queued.
     unsent: BTreeSet<u32>,
     questions: usize,
     next: Duration,
@@ -64,17 +62,17 @@ struct Probe {
     taken: Option<Mac>,
 }
 
-/// What is due.
+/// The probes to send now, and the verdicts that changed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DueProbes {
-    /// Questions to send.
+    /// The probes to send.
     pub ask: Vec<Binding>,
-    /// Addresses whose verdict changed.
+    /// VIPs whose verdict changed.
     pub decided: BTreeSet<IpAddr>,
 }
 
 impl Probes {
-    /// What is known about an address.
+    /// The current probe result for a VIP.
     pub(crate) fn verdict(&self, address: IpAddr) -> Verdict {
         if self.free.contains(&address) {
             return Verdict::Free;
@@ -87,7 +85,7 @@ impl Probes {
         }
     }
 
-    /// Begins to ask on these interfaces, unless that has begun.
+    /// Starts probing a VIP on these interfaces, unless it is already free or being probed.
     pub(crate) fn begin(&mut self, address: IpAddr, on: Interfaces, now: Duration) {
         if self.free.contains(&address) || self.asked.contains_key(&address) {
             return;
@@ -103,20 +101,20 @@ impl Probes {
         self.put(address, asked);
     }
 
-    /// A frame says that a host that is not a member has the address.
+    /// Records that a non-member host claims the VIP.
     pub(crate) fn heard(&mut self, address: IpAddr, mac: Mac) {
         if let Some(asked) = self.asked.get_mut(&address) {
             asked.heard = Some(mac);
         }
     }
 
-    /// The same, about a member that this node does not hear.
+    /// Records that an unreachable member claims the VIP.
     pub(crate) fn heard_member(&mut self, address: IpAddr, mac: Mac) {
         self.members.insert(mac);
         self.heard(address, mac);
     }
 
-    /// Leaves an address to a member that this node does not hear, and asks for it again after a while.
+    /// Yields a VIP to an unreachable member, and probes it again at `next`.
     pub(crate) fn yield_to(&mut self, mac: Mac, address: IpAddr, on: Interfaces, next: Duration) {
         self.forget(address);
         self.members.insert(mac);
@@ -131,7 +129,7 @@ impl Probes {
         self.put(address, asked);
     }
 
-    /// Makes the next probe for an address due now, if `mac` was last found to have the address.
+    /// Makes the next probe for a VIP due now, if `mac` was last found to have the VIP.
     pub(crate) fn hasten(&mut self, address: IpAddr, mac: Mac, now: Duration) {
         if let Some(asked) = self.asked.get_mut(&address)
             && asked.taken == Some(mac)
@@ -144,12 +142,12 @@ impl Probes {
         }
     }
 
-    /// The members that this node does not hear and that have an address.
+    /// The MAC addresses of unreachable members that claim a VIP.
     pub(crate) fn members(&self) -> impl Iterator<Item = Mac> + '_ {
         self.members.iter().copied()
     }
 
-    /// These stations turned out to be members. Returns the addresses for which they have answered.
+    /// Records that these MAC addresses belong to members. Returns the VIPs for which they have answered.
     pub(crate) fn identified(&mut self, macs: &BTreeSet<Mac>) -> Vec<IpAddr> {
         let mut theirs = Vec::new();
         for (address, probe) in self.asked.iter().take_while(|_| !macs.is_empty()) {
@@ -163,7 +161,7 @@ impl Probes {
         theirs
     }
 
-    /// This station turned out to be a member that this node hears, so its addresses are free. Returns them.
+    /// Frees and returns the VIPs claimed by `mac`, which belongs to a reachable member.
     pub(crate) fn free_those_of(&mut self, mac: Mac) -> BTreeSet<IpAddr> {
         self.members.remove(&mac);
         let its = |a: &&Probe| a.taken == Some(mac) || a.heard == Some(mac);
@@ -177,41 +175,41 @@ impl Probes {
         its
     }
 
-    /// A member announces the address, so no host has it and other members may take it over.
+    /// Marks a VIP as free of conflicts, for example because a member already announces it.
     pub(crate) fn mark_free(&mut self, address: IpAddr) {
         self.forget(address);
         self.free.insert(address);
     }
 
-    /// Whether any address has no verdict yet.
+    /// Whether any VIP has no verdict yet.
     pub(crate) fn is_pending(&self) -> bool {
         self.asked.values().any(|asked| asked.taken.is_none())
     }
 
-    /// Whether the LAN is being asked about the address.
+    /// Whether the VIP is being probed.
     pub(crate) fn asks(&self, address: IpAddr) -> bool {
         self.asked.contains_key(&address)
     }
 
-    /// Whether it is being asked on this interface. On another one, the same address may be that of another network.
+    /// Whether the VIP is being probed on this interface. On another interface, the same IP may belong to another network.
     pub(crate) fn asks_on(&self, (address, interface): Binding) -> bool {
         let asked = self.asked.get(&address);
         asked.is_some_and(|asked| asked.on.contains(&interface))
     }
 
-    /// Whether the question that is due is not the first of its round.
+    /// Whether the VIP's due probe is not the first of its round.
     pub(crate) fn asks_again(&self, address: IpAddr) -> bool {
         let asked = self.asked.get(&address);
         asked.is_some_and(|asked| asked.questions > 1)
     }
 
-    /// Whether a question has yet to leave on this interface.
+    /// Whether an ARP or NDP probe is still queued on this interface.
     pub(crate) fn is_unsent(&self, (address, interface): Binding) -> bool {
         let asked = self.asked.get(&address);
         asked.is_some_and(|asked| asked.unsent.contains(&interface))
     }
 
-    /// A question has left.
+    /// Records a sent probe. The timeout starts once all interfaces have sent theirs.
     pub(crate) fn sent(&mut self, (address, interface): Binding, now: Duration) {
         if let Some(asked) = self.asked.get_mut(&address)
             && asked.unsent.remove(&interface)
@@ -222,7 +220,7 @@ impl Probes {
         }
     }
 
-    /// An interface has refused a question for seconds. If it has left on another one, that must do.
+    /// Gives up on an interface that has rejected a probe for seconds, provided that another interface has sent it.
     pub(crate) fn refused(&mut self, binding: Binding, now: Duration) {
         let asked = self.asked.get(&binding.0);
         if asked.is_some_and(|asked| asked.unsent.len() < asked.on.len()) {
@@ -230,7 +228,7 @@ impl Probes {
         }
     }
 
-    /// Forgets an address that no Service has any more.
+    /// Forgets a VIP that no Service has any more.
     pub(crate) fn forget(&mut self, address: IpAddr) {
         self.free.remove(&address);
         if let Some(asked) = self.asked.remove(&address) {
@@ -243,7 +241,7 @@ impl Probes {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// What is due now. If that is much, the rest follows at the next call.
+    /// The probes and verdicts that are due. Any beyond `MAX_PROBES_PER_STEP` wait for the next call.
     pub(crate) fn due(&mut self, now: Duration) -> DueProbes {
         let mut due = DueProbes::default();
         while due.ask.len() < MAX_PROBES_PER_STEP && self.next().is_some_and(|at| at <= now) {

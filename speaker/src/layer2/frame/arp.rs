@@ -18,9 +18,9 @@ pub const FRAME: usize = 42;
 /// `ar$op`, only the values that are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// Who has it?
+    /// An ARP request ("who-has").
     Request,
-    /// It is at.
+    /// An ARP reply ("is-at").
     Reply,
 }
 
@@ -99,8 +99,8 @@ impl Arp {
         frame
     }
 
-    /// The reply of the station `mac` to this request, sent to the asker only. A probe (sender unspecified) gets the same reply.
-    /// `None` if the frame is not a request, or if it comes from a group address that nobody can reply to.
+    /// The reply of the host `mac` to this request, sent to the asker only. A probe (sender unspecified) gets the same reply. `None`
+    /// if the frame is not a request, or if it comes from a group address that nobody can reply to.
     pub fn answer(&self, mac: Mac) -> Option<Self> {
         let asks = self.operation == Operation::Request && self.sender != self.target;
         (asks && self.sender_mac.is_unicast()).then_some(Self {
@@ -114,7 +114,7 @@ impl Arp {
         })
     }
 
-    /// Asks everybody who has `address`, without a sender's address (RFC 5227 section 2.1.1), so that no cache learns from it.
+    /// An ARP probe for `address` (RFC 5227 section 2.1.1). The sender IP is unspecified, so no ARP cache is updated.
     pub fn probe(address: Ipv4Addr, mac: Mac) -> Self {
         Self {
             source: mac,

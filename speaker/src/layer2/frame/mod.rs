@@ -38,7 +38,7 @@ impl Frame {
         }
     }
 
-    /// The address that the sender says it has, and the Ethernet address at which it has it.
+    /// The IP that the frame's sender claims, and its MAC address.
     pub fn claims(&self) -> Option<(IpAddr, Mac)> {
         match self {
             Self::Arp(arp) => Some((arp.sender.into(), arp.sender_mac)),
@@ -59,12 +59,12 @@ impl Frame {
         }
     }
 
-    /// Whether somebody asks for the address.
+    /// Whether the frame is an ARP request or neighbour solicitation that can be answered.
     pub fn is_question(&self) -> bool {
         self.answer(Mac([0; 6])).is_some()
     }
 
-    /// Whether it answers a question of one station.
+    /// Whether the frame is a unicast ARP reply or a solicited neighbour advertisement.
     pub fn is_answer(&self) -> bool {
         match self {
             Self::Arp(arp) => arp.operation == Operation::Reply && arp.destination.is_unicast(),
@@ -78,7 +78,7 @@ impl Frame {
         }
     }
 
-    /// The answer of the station `mac`, if the frame is a question.
+    /// The reply from `mac`, if the frame is a request.
     pub fn answer(&self, mac: Mac) -> Option<Self> {
         match self {
             Self::Arp(arp) => arp.answer(mac).map(Self::Arp),
@@ -86,7 +86,7 @@ impl Frame {
         }
     }
 
-    /// Asks everybody who has `address`, without teaching anybody anything.
+    /// A probe for `address` that updates no neighbour cache.
     pub fn probe(address: IpAddr, mac: Mac) -> Self {
         match address {
             IpAddr::V4(v4) => Self::Arp(Arp::probe(v4, mac)),

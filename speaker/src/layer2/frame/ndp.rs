@@ -16,7 +16,7 @@ pub const FRAME: usize = 86;
 const IP_OFFSET: usize = 14;
 /// Where the ICMPv6 message begins.
 const MESSAGE_OFFSET: usize = IP_OFFSET + 40;
-/// Where its options begin.
+/// The offset of the NDP options in the frame.
 const OPTIONS_OFFSET: usize = MESSAGE_OFFSET + 24;
 const ETHERTYPE: [u8; 2] = [0x86, 0xdd];
 const ICMPV6: u8 = 58;
@@ -33,16 +33,16 @@ const OVERRIDE: u8 = 0x20;
 /// All nodes on the link.
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// What a message says.
+/// The NDP message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Who has the target?
+    /// A neighbour solicitation.
     Solicitation,
-    /// The target is here.
+    /// A neighbour advertisement.
     Advertisement {
-        /// It answers a solicitation.
+        /// The Solicited flag: the advertisement answers a solicitation.
         solicited: bool,
-        /// It replaces what a neighbour knew.
+        /// The Override flag: the advertisement replaces a neighbour's cache entry.
         overrides: bool,
     },
 }
@@ -58,7 +58,7 @@ pub struct Ndp {
     pub from: Ipv6Addr,
     /// Destination address.
     pub to: Ipv6Addr,
-    /// Question or answer.
+    /// Solicitation or advertisement.
     pub kind: Kind,
     /// The address in question.
     pub target: Ipv6Addr,
@@ -81,7 +81,7 @@ pub fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
     )
 }
 
-/// The Ethernet address of an IPv6 group (RFC 2464 section 7).
+/// The MAC address of an IPv6 group (RFC 2464 section 7).
 fn group_mac(group: Ipv6Addr) -> Mac {
     let [.., a, b, c, d] = group.octets();
     Mac([0x33, 0x33, a, b, c, d])
@@ -138,7 +138,7 @@ impl Ndp {
         })
     }
 
-    /// The frame.
+    /// Encodes the Ethernet frame.
     pub fn build(&self) -> Vec<u8> {
         let mut message = vec![0; OPTIONS_OFFSET - MESSAGE_OFFSET];
         let (kind, flags, option) = match self.kind {
@@ -179,8 +179,8 @@ impl Ndp {
         frame
     }
 
-    /// The advertisement of the station `mac` that answers this solicitation (RFC 4861 section 7.2.4). An asker without an address
-    /// is answered for all to hear. `None` if this is no solicitation.
+    /// The advertisement of the host `mac` that answers this solicitation (RFC 4861 section 7.2.4). An asker without an address is
+    /// answered for all to hear. `None` if this is no solicitation.
     pub fn answer(&self, mac: Mac) -> Option<Self> {
         if self.kind != Kind::Solicitation {
             return None;
@@ -205,7 +205,8 @@ impl Ndp {
         })
     }
 
-    /// Asks everybody who has `address`, without an address of its own (RFC 4862 section 5.4.2), so that no cache learns from it.
+    /// A duplicate address detection probe for `address` (RFC 4862 section 5.4.2). The source IP is unspecified, so no cache is
+    /// updated.
     pub fn probe(address: Ipv6Addr, mac: Mac) -> Self {
         let to = solicited_node(address);
         Self {
@@ -219,7 +220,7 @@ impl Ndp {
         }
     }
 
-    /// Asks everybody who has `address`, on behalf of a host that has the address `from` (RFC 4861 section 7.2.2).
+    /// A neighbour solicitation for `address` with source IP `from` (RFC 4861 section 7.2.2).
     pub fn solicitation(address: Ipv6Addr, from: Ipv6Addr, mac: Mac) -> Self {
         Self {
             from,

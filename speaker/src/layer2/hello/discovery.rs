@@ -26,20 +26,20 @@ const STOPPED_AFTER_PERIODS: u64 = 3;
 /// Where hellos do not pass, a member's subnet is looked for once in so many periods.
 const SEARCH_INTERVAL_PERIODS: u64 = 10;
 
-/// What to send.
+/// A frame or update for the driver to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Output {
-    /// A hello to this Ethernet address, on its interface.
+    /// A hello to this MAC address, on its interface.
     Hello(Mac, Hello),
-    /// A question by ARP or neighbour discovery on this interface.
+    /// An ARP or NDP request on this interface.
     Resolve(u32, IpAddr),
     Update(NodeName, Update),
 }
 
-/// What a hello causes.
+/// The result of processing a hello.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Received {
-    /// Send this to the hello's sender; if it has an address, only if this node announces that there.
+    /// The reply to the hello's sender. If it names a VIP, send it only if this node announces the VIP on that interface.
     pub reply: Option<Hello>,
     /// The sender has just announced this address.
     pub announces: Option<IpAddr>,
@@ -54,20 +54,20 @@ pub(super) struct Discovery {
     round: u64,
     next_round: Duration,
     interfaces: BTreeMap<u32, Interface>,
-    /// The interface with this node's address among the members.
+    /// The interface with this node's member IP.
     primary: Option<u32>,
-    /// That interface has no carrier.
+    /// The primary interface has no carrier.
     is_isolated: bool,
     database: Database,
     topology: Topology,
     /// Something has changed since the topology was computed.
     is_stale: bool,
-    /// The requests to all that were answered in this round. A recording must not make all members flood one.
+    /// The `RequestToAll` hellos answered in this round. A replayed request must not make all members flood its sender.
     answered: BTreeSet<(u32, NodeName, u32)>,
 }
 
 impl Discovery {
-    /// `interval` is the length of a round, and `seed` a random number.
+    /// Creates the discovery state. `interval` is the length of a round, and `seed` a random number.
     pub(super) fn new(me: NodeName, interval: Duration, seed: u64) -> Self {
         Self {
             me,
@@ -120,7 +120,7 @@ impl Discovery {
         self.is_stale = true;
     }
 
-    /// The members whose agents are heard.
+    /// Sets the members whose agents are alive and reachable.
     pub(super) fn set_alive(&mut self, alive: &BTreeSet<NodeName>) {
         self.is_stale |= self.database.set_alive(alive);
     }
@@ -144,7 +144,7 @@ impl Discovery {
         &mut self.database
     }
 
-    /// Whether the link states of all live members have been taken in.
+    /// Whether the link states of all live members have been applied.
     pub(super) fn is_complete(&self, waited: Duration) -> bool {
         // A lost update is repeated within one interval.
         let is_late = waited > self.interval + self.interval / 10;
@@ -160,7 +160,7 @@ impl Discovery {
         )
     }
 
-    /// Takes a member's link states, and returns the answer if it wants one.
+    /// Records a member's link states, and returns an acknowledgement if requested.
     pub(super) fn update(&mut self, from: &NodeName, update: Update) -> Option<Update> {
         self.is_stale = true;
         for adjacency in &update.adjacencies {
@@ -185,7 +185,7 @@ impl Discovery {
         update
     }
 
-    /// A hello of a member, or of this node, arrived on an interface.
+    /// Processes a hello that arrived on interface `on` from a member or from this node.
     pub(super) fn hello(
         &mut self,
         on: u32,
@@ -232,7 +232,7 @@ impl Discovery {
         }
     }
 
-    /// A question of this node by ARP or neighbour discovery was answered.
+    /// Records a reply to this node's ARP or NDP request.
     pub(super) fn resolved(&mut self, on: u32, address: IpAddr, mac: Mac) {
         if let Some(interface) = self.interfaces.get_mut(&on) {
             self.is_stale |= interface.resolved(address, mac, &self.database, self.round);
@@ -240,7 +240,7 @@ impl Discovery {
         }
     }
 
-    /// A question by ARP or neighbour discovery arrived from an Ethernet address of this node.
+    /// Records an ARP or NDP request received from one of this node's own MAC addresses.
     pub(super) fn own_question(&mut self, on: u32, mac: Mac) {
         let mut senders = self.interfaces.iter().filter(|(_, i)| i.link().mac == mac);
         // The VLANs of one device cannot be told apart.
@@ -251,7 +251,7 @@ impl Discovery {
         }
     }
 
-    /// A host that is no member spoke from an address of its own, so it can be asked later.
+    /// Records a non-member host that sent a frame from its own IP, so that it can be probed later.
     pub(super) fn station_heard(&mut self, on: u32, station: IpAddr, now: Duration) {
         if let Some(interface) = self.interfaces.get_mut(&on) {
             interface.station_heard(station, now);
@@ -272,7 +272,7 @@ impl Discovery {
         }
     }
 
-    /// Begins a round if that is due, and takes in what has changed. `is_used` says whether a subnet has addresses of Services.
+    /// Starts a round if one is due, and applies pending changes. `is_used` says whether a subnet has Service IPs.
     pub(super) fn tick(&mut self, now: Duration, is_used: impl Fn(IpNet) -> bool) -> Vec<Output> {
         let (is_new_round, mut out) = (now >= self.next_round, Vec::new());
         self.is_stale = false;
@@ -388,7 +388,7 @@ impl Discovery {
         })
     }
 
-    /// Whether this node must leave an address to the member with this Ethernet address. `None` unless just one of the two is isolated.
+    /// Whether this node must leave an address to the member with this MAC address. `None` unless just one of the two is isolated.
     pub(super) fn gives_way_to(&self, on: u32, mac: Mac) -> Option<bool> {
         let its = self.interfaces.get(&on)?.neighbours().is_isolated(mac)?;
         (its != self.is_isolated && !self.has_stopped(on, mac)).then_some(self.is_isolated)
@@ -409,14 +409,14 @@ impl Discovery {
         interface.is_some_and(|i| i.neighbours().member_sends_hellos(member))
     }
 
-    /// The Ethernet addresses of the other members.
+    /// The MAC addresses of the other members.
     pub(super) fn macs(&self) -> BTreeMap<Mac, NodeName> {
         let told = self.database.links().map(|r| (r.link.mac, r.member));
         let heard = self.interfaces.values().flat_map(|i| i.neighbours().macs());
         told.chain(heard).map(|(mac, m)| (mac, m.clone())).collect()
     }
 
-    /// Whether the hellos from this Ethernet address have ceased. Then an answer in its name comes from the cache of a switch.
+    /// Whether the hellos from this MAC address have ceased. Then an answer in its name comes from the cache of a switch.
     pub(super) fn has_stopped(&self, on: u32, mac: Mac) -> bool {
         let heard = self
             .interfaces
@@ -425,7 +425,7 @@ impl Discovery {
         heard.is_some_and(|at| at < self.oldest_round())
     }
 
-    /// What is wrong on the interfaces that may have addresses of Services.
+    /// The problems and notes for the interfaces that may carry VIPs.
     pub(super) fn report(&self, is_used: impl Fn(IpNet) -> bool) -> Report {
         let open = self.interfaces.iter().filter(|(_, i)| i.link().is_open);
         let all = open.map(|(index, interface)| {
@@ -438,7 +438,6 @@ impl Discovery {
         report(all, &self.database, self.round)
     }
 
-    /// The number of the present round.
     pub(super) fn round(&self) -> u64 {
         self.round
     }

@@ -27,9 +27,9 @@ use crate::ownership::message::NodeName;
 use crate::ownership::wire::keys::Keys;
 use crate::stale::Stale;
 
-/// The most gateways of an interface that are asked for an answer.
+/// The maximum number of gateways of an interface that are asked for an answer.
 const MAX_GATEWAYS: usize = 2;
-/// The most ports of a bridge at which packets are steered. A chain of nftables has room for 255 devices.
+/// The maximum number of ports of a bridge at which packets are steered. A chain of nftables has room for 255 devices.
 const MAX_BRIDGE_PORTS: usize = 64;
 
 /// A hello of another member.
@@ -39,9 +39,9 @@ pub(in crate::layer2) struct Heard {
     pub mac: Mac,
     /// The sender's control-plane report. Empty if it is an agent, or could not hold the address.
     pub payload: Vec<u8>,
-    /// It replies that it announces this address.
+    /// The VIP that the sender confirms it announces.
     pub announces: Option<IpAddr>,
-    /// It asks whether this node still announces this address, so it misses the heartbeats.
+    /// The VIP that the sender is checking this node still announces. The check implies that the sender is missing heartbeats.
     pub asks_for: Option<IpAddr>,
 }
 
@@ -86,7 +86,7 @@ impl Hellos {
         self.discovery.set_members(members.all().keys());
     }
 
-    /// Members may have come or gone.
+    /// Refreshes the sets of alive and live members from `ownership`.
     pub(in crate::layer2) fn members_changed(&mut self, ownership: View<'_>) {
         self.discovery.set_alive(&ownership.alive());
         self.discovery.set_live(|member| ownership.is_live(member));
@@ -140,12 +140,12 @@ impl Hellos {
         self.hand_back_view.as_ref()
     }
 
-    /// The ways to the other members. `None`: not known yet.
+    /// The layer-2 paths to the other members. `None`: not known yet.
     pub(in crate::layer2) fn lans(&self) -> Option<Arc<Lans>> {
         self.lans.clone()
     }
 
-    /// Takes the interfaces as they are now.
+    /// Updates discovery with the host's current interfaces.
     pub(in crate::layer2) fn set_links(&mut self, lan: &Lan) {
         let open = lan.open_interfaces();
         let all = lan
@@ -160,7 +160,7 @@ impl Hellos {
         self.discovery.set_isolated(down.is_some());
     }
 
-    /// Sends what is due. `is_used` says whether a subnet has addresses of Services. Returns whether anything was computed.
+    /// Sends what is due. `is_used` says whether a subnet has Service IPs. Returns whether anything was computed.
     pub(in crate::layer2) fn tick(
         &mut self,
         lan: &mut Lan,
@@ -247,7 +247,7 @@ impl Hellos {
         true
     }
 
-    /// While the key is exchanged, a member may have any of them.
+    /// Sends a hello once for each key, because a member may have any of them during key rotation.
     fn request(&mut self, hello: &Hello, to: Mac, lan: &mut Lan, keys: &Keys) {
         for frame in keys
             .ids()
@@ -257,7 +257,7 @@ impl Hellos {
         }
     }
 
-    /// Takes the link states of a member.
+    /// Records a member's encoded link states, and queues an acknowledgement if requested.
     pub(in crate::layer2) fn update(&mut self, from: NodeName, payload: &[u8]) {
         match Update::decode_with(payload) {
             Ok((update, hand_back, report)) => {
@@ -282,17 +282,17 @@ impl Hellos {
         std::mem::take(&mut self.updates)
     }
 
-    /// A question of this node by ARP or neighbour discovery was answered.
+    /// Records a reply to this node's ARP or NDP request.
     pub(in crate::layer2) fn resolved(&mut self, (address, interface): Binding, mac: Mac) {
         self.discovery.resolved(interface, address, mac);
     }
 
-    /// A question by ARP or neighbour discovery arrived from an Ethernet address of this node.
+    /// Records an ARP or NDP request received from one of this node's own MAC addresses.
     pub(in crate::layer2) fn own_question(&mut self, interface: u32, mac: Mac) {
         self.discovery.own_question(interface, mac);
     }
 
-    /// A host that is no member spoke from an address of its own.
+    /// Records a non-member host that sent a frame from its own IP.
     pub(in crate::layer2) fn station_heard(
         &mut self,
         (address, interface): Binding,
@@ -322,7 +322,7 @@ impl Hellos {
         self.discovery.sends_hellos(interface, member)
     }
 
-    /// Whether the hellos from this Ethernet address have ceased.
+    /// Whether the hellos from this MAC address have ceased.
     pub(in crate::layer2) fn has_stopped(&self, interface: u32, mac: Mac) -> bool {
         self.discovery.has_stopped(interface, mac)
     }
@@ -337,7 +337,7 @@ impl Hellos {
         self.discovery.has_lan(is_used)
     }
 
-    /// The Ethernet addresses of the other members.
+    /// The MAC addresses of the other members.
     pub(in crate::layer2) fn macs(&self) -> BTreeMap<Mac, NodeName> {
         self.discovery.macs()
     }
@@ -389,7 +389,7 @@ fn local(link: &Link, lan: &Lan, open: &BTreeSet<u32>) -> LocalLink {
     }
 }
 
-/// Asks for the Ethernet address of a station. Returns whether the question was sent.
+/// Asks for the MAC address of a host. Returns whether the question was sent.
 fn resolve(lan: &mut Lan, (address, interface): Binding) -> bool {
     let own = lan.links().addresses(interface).map(|a| a.net.addr());
     let own = own.filter(IpAddr::is_ipv6).last();

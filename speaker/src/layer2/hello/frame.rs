@@ -31,16 +31,16 @@ pub enum Kind {
     Reply,
 }
 
-/// What a hello says.
+/// The content of a hello frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// Request or reply.
     pub kind: Kind,
-    /// The index of the sender's interface. VLANs may have one Ethernet address in common.
+    /// The index of the sender's interface. VLANs may have one MAC address in common.
     pub interface: u32,
-    /// The Ethernet address of that interface.
+    /// The MAC address of the sender's interface.
     pub mac: Mac,
-    /// A reply repeats that of its request, which shows that it is no recording.
+    /// A token that the reply echoes from the request, to prove that it is not a replay.
     pub token: u64,
     /// In a request: reply only if you announce this address here. A reply repeats it.
     pub address: Option<IpAddr>,
@@ -140,7 +140,7 @@ impl Sealer {
         self.names = members.map(|n| (sender_id(n), n.clone())).collect();
     }
 
-    /// The frame. `None` if the key is unknown or a name is too long.
+    /// Builds a sealed hello frame. `None` if the key is unknown or a name is too long.
     pub fn seal(&mut self, keys: &Keys, key: KeyId, to: Mac, hello: &Hello) -> Option<Vec<u8>> {
         self.header.counter += 1;
         let mut plain = hello.encode().ok()?;
@@ -162,7 +162,7 @@ impl Sealer {
         Some(w.finish())
     }
 
-    /// The sender, its key and what it says. `None` if the frame is no hello of a member.
+    /// Opens a sealed frame and returns its sender, key and hello. `None` if the frame is not a member's hello.
     pub fn open(&self, keys: &Keys, frame: &[u8]) -> Option<(NodeName, KeyId, Hello)> {
         let (from, key, hello, _) = self.open_with_payload(keys, frame)?;
         Some((from, key, hello))

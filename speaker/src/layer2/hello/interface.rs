@@ -1,8 +1,8 @@
-//! One interface of this node: whom it asks in a round, who answers, and whether it is cut off. Pure.
+//! The hello state of one local interface: its requests in each round, the replies, and whether it is cut off. Pure.
 //!
 //! Its *peers* are the interfaces of other members that should answer here: those in one of its subnets, or else its neighbours. Only
 //! answers count, because a frame that merely arrives does not show that this node's frames arrive too. Where no hello is answered,
-//! ARP and neighbour discovery stand in. They can show that a LAN is there, and never that a member is alive.
+//! ARP and NDP stand in. They can show that a LAN is there, and never that a member is alive.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,14 +20,16 @@ use crate::ownership::message::NodeName;
 
 /// For how many more rounds an answer counts.
 const ANSWER_LIFETIME_ROUNDS: u64 = 2;
-/// In how many rounds in a row a peer must reach more. That outlasts an answer which the peer got just before it was cut off itself.
+/// How many consecutive rounds a peer must have better reachability before an interface is cut off. Longer than the lifetime of a
+/// reply that the peer received just before it was cut off itself.
 const CUT_OFF_ROUNDS: u32 = 4;
-/// The same without a carrier. If the switch restarts, the peers need that time to say that they have lost theirs too.
+/// Like `CUT_OFF_ROUNDS`, for an interface without a carrier. If the switch restarts, the peers need that time to say that they have
+/// lost theirs too.
 const CUT_OFF_ROUNDS_WHILE_DOWN: u32 = 3;
 /// For how many periods a frame of another interface of this node counts.
 const SIBLING_LIFETIME_PERIODS: u64 = 3;
 
-/// What the host says about an interface that leads to a LAN.
+/// The host's configuration of a LAN-facing interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LocalLink {
     pub index: u32,
@@ -39,7 +41,7 @@ pub(super) struct LocalLink {
     pub gateways: Vec<IpAddr>,
     /// For a bridge: the indexes and names of its ports that may lead to the LAN.
     pub ports: Vec<(u32, String)>,
-    /// Frames can be sent on it.
+    /// Whether the interface has open sockets.
     pub is_open: bool,
 }
 
@@ -52,11 +54,11 @@ pub(super) struct Round {
     pub now: Duration,
 }
 
-/// What to send in a round.
+/// The requests that an interface sends in one round.
 #[derive(Debug, Default)]
 pub(super) struct Questions {
     pub hello: Option<(Mac, Kind)>,
-    /// Addresses to ask for by ARP or neighbour discovery.
+    /// Addresses to ask for by ARP or NDP.
     pub resolve: Vec<IpAddr>,
 }
 
@@ -65,15 +67,15 @@ pub(super) struct Interface {
     link: LocalLink,
     /// The subnets of a spare interface that never had a cable are no LAN.
     was_open: bool,
-    /// It has asked nobody since it was opened.
+    /// The interface has sent no request since it was opened.
     is_new: bool,
     neighbours: Neighbours,
     siblings: Siblings,
     stations: Stations,
-    /// The address of a peer and of a host that last answered ARP or neighbour discovery, each with the round.
+    /// The address of a peer and of a host that last answered ARP or NDP, each with the round.
     peer_answer: Option<(IpAddr, u64)>,
     host_answer: Option<(IpAddr, u64)>,
-    /// In how many rounds in a row a peer has reached more.
+    /// For how many consecutive rounds a peer has had better reachability.
     behind: u32,
 }
 
@@ -91,7 +93,7 @@ impl Interface {
         &self.link
     }
 
-    /// Whether it should ask before the next round.
+    /// Whether the interface was just opened and should send requests before the next round.
     pub(super) fn is_new(&self) -> bool {
         self.is_new && self.link.is_open
     }
@@ -112,12 +114,13 @@ impl Interface {
         &mut self.siblings
     }
 
-    /// Whether frames pass in both directions between it and another interface of this node.
+    /// Whether frames pass in both directions between this interface and `other`, on the same node.
     pub(super) fn is_sibling_of(&self, other: &Self) -> bool {
         self.siblings.hears(other.link.index) && other.siblings.hears(self.link.index)
     }
 
-    /// What to ask for so that another interface of this node in one of its subnets hears it, if that one gets no hellos from it.
+    /// An IP to resolve so that `other`, a local interface in a shared subnet, receives a frame from this one. `None` if hellos
+    /// already arrive there.
     pub(super) fn question_for(
         &self,
         other: &Self,
@@ -144,7 +147,7 @@ impl Interface {
         self.stations.recent(now)
     }
 
-    /// A question of this interface for `address` was answered, and names `mac`. Returns whether that shows a new neighbour.
+    /// Records a reply from `mac` to this interface's ARP or NDP request for `address`. Returns whether the neighbour is new.
     pub(super) fn resolved(
         &mut self,
         address: IpAddr,
@@ -178,7 +181,7 @@ impl Interface {
         is_new
     }
 
-    /// Its own subnets and those of its neighbours.
+    /// The subnets of this interface and its neighbours.
     pub(super) fn subnets(&self, all: &Database) -> Vec<IpNet> {
         let neighbours = all.links().filter(|r| self.neighbours.contains(*r));
         let theirs = neighbours.flat_map(|remote| &remote.link.addresses);
@@ -189,7 +192,7 @@ impl Interface {
         subnets
     }
 
-    /// Its peers, also those that cannot answer now.
+    /// This interface's peers, including those that cannot answer now.
     pub(super) fn peers<'a>(&self, all: &'a Database) -> Vec<RemoteLink<'a>> {
         let own = self.state(Reachability::Down);
         let shares = |remote: &RemoteLink<'_>| own.shares_subnet(remote.link);
@@ -216,8 +219,8 @@ impl Interface {
         }
     }
 
-    /// Compares it with its peers; `is_new_round` if time has passed since the last call. Returns its link state, unless it is of no
-    /// interest to others, as the interface of a pod is.
+    /// Compares this interface's reachability with its peers'. `is_new_round` is true if time has passed since the last call. Returns
+    /// the link state, unless other members do not need it, as for a pod's interface.
     pub(super) fn judge(
         &mut self,
         all: &Database,
@@ -262,7 +265,7 @@ impl Interface {
         }
     }
 
-    /// Forgets what has not been heard for too long. Due once in a period.
+    /// Expires silent siblings and neighbours. Call once per period.
     pub(super) fn age(&mut self, all: &Database, round: Round) {
         let oldest = round
             .number
@@ -278,7 +281,7 @@ impl Interface {
         self.neighbours.age(|m| all.is_alive(m), has_moved);
     }
 
-    /// What to ask at the beginning of a round. As long as the next peer by name replies, that is one hello.
+    /// The requests to send at the start of a round. As long as the next peer by name replies, that is one hello.
     pub(super) fn ask(&mut self, me: &NodeName, all: &Database, round: Round) -> Questions {
         let mut questions = Questions::default();
         if !self.link.is_open {
@@ -313,7 +316,8 @@ impl Interface {
         questions
     }
 
-    /// The peer that answered in the last round. Otherwise another peer, and the host that answered or all that might.
+    /// The IPs to resolve when hellos go unanswered: the peer that replied in the last round, or else another peer plus the host that
+    /// replied or all candidate hosts.
     fn fallback(&self, peers: &[RemoteLink<'_>], round: Round) -> Vec<IpAddr> {
         let just_now = |answer: Option<(IpAddr, u64)>| {
             answer.and_then(|(address, at)| (round.number <= at + 1).then_some(address))
@@ -340,7 +344,7 @@ fn addresses(remote: RemoteLink<'_>) -> impl Iterator<Item = IpAddr> {
     remote.link.addresses.iter().map(IpNet::addr)
 }
 
-/// The one whose turn it is.
+/// Picks an IP round-robin.
 pub(super) fn in_turn(all: &[IpAddr], turn: u64) -> Option<IpAddr> {
     let at = turn.checked_rem(all.len() as u64)?;
     all.get(usize::try_from(at).ok()?).copied()

@@ -1,4 +1,4 @@
-//! What a member tells all others about its interfaces, as the payload of [`Message::LinkStates`].
+//! The interface states that a member sends to all others, as the payload of [`Message::LinkStates`].
 //!
 //! [`Message::LinkStates`]: crate::ownership::message::Message::LinkStates
 
@@ -27,48 +27,48 @@ const KEEPS_NONE: u8 = 2;
 const KEEPS_ALL: u8 = 3;
 const KEEPS_SOME: u8 = 4;
 const ADJACENCY_BYTES: usize = 14;
-/// The most subnets of one interface that others learn.
+/// The maximum number of subnets of one interface that others learn.
 pub(super) const MAX_SUBNETS: usize = 8;
 
-/// Who answers on an interface. A greater value is better.
+/// The best class of neighbour that replies on an interface. A greater value is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reachability {
-    /// It is down, or has no socket.
+    /// The interface is down, or has no socket.
     Down,
-    /// Nobody.
+    /// No host or member replies.
     Nobody,
-    /// A host of its subnets, but no member.
+    /// A host in the interface's subnets replies, but no member does.
     Hosts,
-    /// A member that is expected there.
+    /// A member that is expected on this LAN replies.
     Members,
 }
 
 /// Whether a member takes the packets that others steer to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Steering {
-    /// It does not.
+    /// The member does not accept steered packets.
     #[default]
     Unsupported,
-    /// Its proxy is starting, so its kernel does what it did before.
+    /// The member's proxy is starting, so its kernel keeps its previous behaviour.
     Starting,
-    /// It does.
+    /// The member accepts steered packets.
     Ready,
 }
 
 /// One interface of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkState {
-    /// Its index.
+    /// The interface index.
     pub index: u32,
-    /// Its name.
+    /// The interface name.
     pub name: String,
-    /// Its Ethernet address.
+    /// The interface's MAC address.
     pub mac: Mac,
-    /// One address in each of its subnets, with the length of the prefix.
+    /// One IP with prefix length for each of the interface's subnets.
     pub addresses: Vec<IpNet>,
-    /// Who answers on it.
+    /// Whether members, only other hosts, or nobody replies on the interface.
     pub reachability: Reachability,
-    /// Another member has reached more on this LAN for some time.
+    /// Another member has had better reachability on this LAN for some time.
     pub cut_off: bool,
 }
 
@@ -79,7 +79,7 @@ pub struct Adjacency {
     pub on: u32,
     /// The index of the receiver's interface.
     pub index: u32,
-    /// The Ethernet address of the receiver's interface. After a boot, another one may have the index.
+    /// The MAC address of the receiver's interface. After a boot, another one may have the index.
     pub mac: Mac,
 }
 
@@ -92,9 +92,9 @@ pub struct Update {
     pub ack: u64,
     /// The receiver has not acknowledged this version, and shall answer with an update of its own.
     pub wants_ack: bool,
-    /// Those that do not fit a datagram are left out.
+    /// The sender's interfaces. Any that do not fit in a datagram are omitted.
     pub links: Vec<LinkState>,
-    /// As many as fit after the link states.
+    /// As many adjacencies as fit after the link states.
     pub adjacencies: Vec<Adjacency>,
     /// Whether the sender takes steered packets.
     pub steering: Steering,
@@ -102,7 +102,7 @@ pub struct Update {
     pub forwarding: Forwarding,
     /// The flows that the sender keeps, if its kernel has steering 2.
     pub kept: Option<KeptFlows>,
-    /// The routers with which it has a BGP session, as in [`ferrolb_api::bgp::OtherNode`].
+    /// The routers with which the sender has a BGP session, as in [`ferrolb_api::bgp::OtherNode`].
     pub routers: u64,
 }
 
@@ -153,7 +153,7 @@ impl LinkState {
 }
 
 impl Update {
-    /// At most [`MAX_OPAQUE`] octets.
+    /// Encodes the update in at most [`MAX_OPAQUE`] octets.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_with(Report::Absent, None)
     }
@@ -218,7 +218,7 @@ impl Update {
         w.finish()
     }
 
-    /// All that follows the link states may be missing. Further octets are ignored.
+    /// Decodes an update. All fields after the link states are optional, and trailing octets are ignored.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         Ok(Self::decode_with(bytes)?.0)
     }

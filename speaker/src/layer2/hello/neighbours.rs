@@ -10,7 +10,8 @@ use super::database::RemoteLink;
 use super::frame::{Hello, Kind};
 use crate::ownership::message::NodeName;
 
-/// A member that is alive sends no hellos here if it has left out so many. That takes longer than any member may be silent.
+/// After this many missed hellos, an alive member is assumed to send none on this LAN. That takes longer than any member may be
+/// silent.
 const MAX_MISSED_HELLOS: u32 = 10;
 
 /// A member, and the index of its interface.
@@ -19,26 +20,27 @@ pub(super) type NeighbourId = (NodeName, u32);
 #[derive(Debug, Default)]
 struct Neighbour {
     mac: Mac,
-    /// The round of its last hello. `None`: it is known by ARP, or its hellos have ceased while it was alive.
+    /// The round of the neighbour's last hello. `None`: it is known by ARP, or its hellos have ceased while it was alive.
     heard: Option<u64>,
-    /// The round of its last reply, which shows that frames pass in both directions.
+    /// The round of the neighbour's last reply, which shows that frames pass in both directions.
     replied: Option<u64>,
     missed: u32,
-    /// It is known by more than ARP, even if its hellos have ceased.
+    /// The neighbour has sent a hello at some time, so it is not known by ARP alone.
     has_sent_hello: bool,
-    /// What its last hello said.
+    /// The `is_isolated` flag of the neighbour's last hello.
     is_isolated: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
     table: BTreeMap<NeighbourId, Neighbour>,
-    /// Those that say that they have heard this interface, maybe before this process began. It may be on another LAN by now.
+    /// Remote interfaces that report having seen this interface, possibly before this process started. This interface may have changed
+    /// LAN since.
     former: BTreeMap<NeighbourId, Mac>,
 }
 
 impl Neighbours {
-    /// A hello arrived. Returns whether its sender is new here.
+    /// Records a hello. Returns whether its sender is a new neighbour.
     pub(super) fn hello(&mut self, from: &NodeName, hello: &Hello, round: u64) -> bool {
         let id = (from.clone(), hello.interface);
         let (mac, is_reply) = (hello.mac, hello.kind == Kind::Reply);
@@ -57,8 +59,8 @@ impl Neighbours {
         is_new
     }
 
-    /// This interface of a member answered ARP or neighbour discovery. Returns whether it is new here. Hellos replace this knowledge:
-    /// the answer may come from any VLAN with that Ethernet address.
+    /// This interface of a member answered ARP or NDP. Returns whether it is new here. Hellos replace this knowledge: the answer may
+    /// come from any VLAN with that MAC address.
     pub(super) fn resolved(&mut self, remote: RemoteLink<'_>) -> bool {
         if self.member_sends_hellos(remote.member) {
             return false;
@@ -68,7 +70,7 @@ impl Neighbours {
         is_new
     }
 
-    /// The time for one hello of each neighbour has passed. One that has missed too many is forgotten if it `has_moved`.
+    /// Ages all neighbours by one hello period. A neighbour that has missed too many hellos is removed if it `has_moved`.
     pub(super) fn age(
         &mut self,
         is_alive: impl Fn(&NodeName) -> bool,
@@ -91,7 +93,7 @@ impl Neighbours {
         self.former.retain(|(member, _), _| keep(member));
     }
 
-    /// This interface of a member says that it has heard this one.
+    /// Records a member's interface that reports having seen this interface.
     pub(super) fn add_former(&mut self, id: NeighbourId, mac: Mac) {
         self.former.insert(id, mac);
     }
@@ -105,7 +107,7 @@ impl Neighbours {
         self.contains(remote) || self.former.contains_key(&id(remote))
     }
 
-    /// Whether it should answer here. Former neighbours count only while there is no other.
+    /// Whether `remote` should reply on this interface. Former neighbours count only while there is no other.
     pub(super) fn expects(&self, remote: RemoteLink<'_>) -> bool {
         self.contains(remote) || self.is_empty() && self.former.contains_key(&id(remote))
     }
@@ -133,7 +135,7 @@ impl Neighbours {
             .is_some_and(|n| n.heard.is_some())
     }
 
-    /// The same for any interface of a member.
+    /// Whether hellos arrive from any of the member's interfaces, or did until the member fell silent.
     pub(super) fn member_sends_hellos(&self, member: &NodeName) -> bool {
         let mut its = self
             .table
@@ -147,12 +149,12 @@ impl Neighbours {
         neighbour.is_some_and(|n| n.has_sent_hello && n.heard.is_none_or(|at| at < oldest_round))
     }
 
-    /// The round of its last reply.
+    /// The round of the last reply from `remote`.
     pub(super) fn replied(&self, remote: RemoteLink<'_>) -> Option<u64> {
         self.table.get(&id(remote))?.replied
     }
 
-    /// The round of the last hello from this Ethernet address.
+    /// The round of the last hello from this MAC address.
     pub(super) fn last_hello(&self, mac: Mac) -> Option<u64> {
         self.table
             .values()
@@ -161,7 +163,7 @@ impl Neighbours {
             .max()?
     }
 
-    /// What the last hello from this Ethernet address said, if its hellos arrive.
+    /// The `is_isolated` flag of the last hello from `mac`. `None` if its hellos do not arrive.
     pub(super) fn is_isolated(&self, mac: Mac) -> Option<bool> {
         let its = self.table.values().filter(|n| n.mac == mac);
         let last = its.max_by_key(|n| n.heard)?;

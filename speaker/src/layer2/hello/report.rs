@@ -1,4 +1,4 @@
-//! What a status says about the interfaces and the hellos. Pure.
+//! Status problems and notes about interfaces and hellos. Pure.
 
 use std::collections::VecDeque;
 
@@ -12,14 +12,14 @@ use crate::snapshot::Note;
 /// In how many rounds in a row something must be found before it is reported: members learn of a change one after the other.
 const REPORT_DELAY_ROUNDS: usize = 3;
 
-/// What one round has found.
+/// The problems and notes found in one round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::layer2) struct Report {
     pub problems: Vec<Problem>,
     pub notes: Vec<Note>,
 }
 
-/// Takes each open interface with whether it may have addresses of Services. Elsewhere a fault is no problem.
+/// Builds one round's report. Each open interface comes with whether it may carry VIPs; faults on other interfaces are not problems.
 pub(super) fn report<'a>(
     interfaces: impl Iterator<Item = (&'a Interface, bool)>,
     all: &Database,
@@ -50,7 +50,7 @@ pub(super) fn report<'a>(
     Report { problems, notes }
 }
 
-/// Each once; they come in order. `None` if there is none.
+/// Deduplicates sorted member names. `None` if there are none.
 fn names<'a>(members: impl Iterator<Item = &'a NodeName>) -> Option<Vec<String>> {
     let mut names: Vec<String> = members.map(ToString::to_string).collect();
     names.dedup();
@@ -72,7 +72,7 @@ impl History {
         self.rounds.push_back(report.clone());
         let always = |has: &dyn Fn(&Report) -> bool| self.rounds.iter().all(has);
         report.notes.retain(|n| always(&|r| r.notes.contains(n)));
-        // An interface is cut off only after such a time.
+        // `CutOff` already has its own delay.
         let is_cut_off = |p: &Problem| matches!(p, Problem::CutOff { .. });
         report
             .problems

@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 struct Sibling {
-    /// The round of its last frame, while that counts.
+    /// The round of the sibling's last frame, until it expires.
     heard: Option<u64>,
-    /// The same for its last hello.
+    /// The round of the sibling's last hello, until it expires.
     hello: Option<u64>,
 }
 
-/// By index.
+/// The other local interfaces from which frames have arrived, by index.
 #[derive(Debug, Default)]
 pub(super) struct Siblings(BTreeMap<u32, Sibling>);
 
 impl Siblings {
-    /// A frame of one arrived. Returns whether that is new.
+    /// Records a frame from a sibling. Returns whether the sibling was unknown or expired.
     pub(super) fn heard(&mut self, index: u32, is_hello: bool, round: u64) -> bool {
         let sibling = self.0.entry(index).or_default();
         sibling.hello = is_hello.then_some(round).or(sibling.hello);
         sibling.heard.replace(round).is_none()
     }
 
-    /// Frames from before this round no longer count.
+    /// Expires frames seen before round `oldest`.
     pub(super) fn age(&mut self, oldest: u64) {
         for sibling in self.0.values_mut() {
             sibling.heard.take_if(|at| *at < oldest);

@@ -7,7 +7,8 @@ use ipnet::IpNet;
 use super::database::{Database, RemoteLink};
 use super::interface::Interface;
 
-/// The interfaces that do so now, each with the subnet. A neighbour has stopped if its last hello is from before `oldest_round`.
+/// The active standby interfaces, each with the subnet that it covers. A neighbour has stopped if its last hello is from before
+/// `oldest_round`.
 pub(super) fn standbys(
     interfaces: &BTreeMap<u32, Interface>,
     all: &Database,
@@ -49,7 +50,8 @@ fn has_failed(first: &Interface, standby: &Interface, all: &Database, oldest_rou
     first.is_cut_off() || first.peers(all).iter().all(is_gone)
 }
 
-/// Members with the subnet are the better witnesses: the failed interface may have been heard because it is on a wrong VLAN.
+/// Whether `standby` is on the LAN of `net`. Members in the subnet are the better evidence, because the failed interface may have been
+/// on the wrong VLAN.
 fn is_on_lan(standby: &Interface, net: IpNet, numbered: &[&Interface], all: &Database) -> bool {
     let working = all.links().filter(|r| r.is_up && !r.link.cut_off);
     let witnesses: Vec<_> = working

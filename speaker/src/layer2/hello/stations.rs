@@ -6,17 +6,17 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// How many are remembered.
+/// How many hosts are remembered for each interface.
 const MAX_STATIONS: usize = 4;
-/// How long a station is expected to be there after its last frame.
+/// How long a host is expected to be there after its last frame.
 const STATION_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The last stations that were heard, the latest one last.
+/// The last hosts that were heard, the latest one last.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stations(VecDeque<(IpAddr, Duration)>);
 
 impl Stations {
-    /// A frame came from this address.
+    /// Records a frame from this host's IP.
     pub(super) fn heard(&mut self, station: IpAddr, now: Duration) {
         if station.is_unspecified() {
             return;
@@ -28,7 +28,7 @@ impl Stations {
         }
     }
 
-    /// Those that were heard lately.
+    /// The hosts seen within `STATION_LIFETIME`.
     pub(super) fn recent(&self, now: Duration) -> impl Iterator<Item = IpAddr> {
         let all = self.0.iter();
         all.filter_map(move |(station, at)| (now < *at + STATION_LIFETIME).then_some(*station))

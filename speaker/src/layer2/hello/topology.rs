@@ -1,4 +1,4 @@
-//! What the hellos and link states mean for announcing. Pure.
+//! The LAN topology derived from hellos and link states, which decides where VIPs are announced. Pure.
 //!
 //! The LAN of an address is the one on which some member has its subnet. If no member has, it may be any LAN: pools outside every
 //! node's subnet are common.
@@ -16,7 +16,7 @@ use crate::ownership::message::NodeName;
 /// The names of interfaces that the advertisements allow; `None` allows all.
 pub(crate) type Allowed<'a> = Option<&'a BTreeSet<String>>;
 
-/// Changes only when a cable, an address or a switch does.
+/// Maps interfaces to LANs. Changes only when cabling, an interface IP or a switch changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
     /// The subnets of all members, each with the names of the interfaces that have it.
@@ -29,7 +29,7 @@ pub(crate) struct Topology {
     pub siblings: BTreeSet<(u32, u32)>,
     /// The members, also this node, that have lost a LAN which another one has, each with the name of the interface.
     pub lost: BTreeSet<(NodeName, String)>,
-    /// Those of them that have no interface left in a subnet, each with the subnet.
+    /// The members in `lost` that have no interface left in a subnet, each with the subnet.
     pub lost_subnets: BTreeSet<(NodeName, IpNet)>,
     /// Interfaces of this node without an address, each with a subnet whose interfaces have failed.
     pub standbys: BTreeSet<(u32, IpNet)>,
@@ -42,7 +42,7 @@ impl Topology {
         all.filter_map(move |(index, net)| net.contains(&address).then_some(*index))
     }
 
-    /// Keeps those of these interfaces that are on the address's LAN, and of several on one LAN only one.
+    /// Restricts `on` to the interfaces on the VIP's LAN, keeping one interface per LAN.
     pub(crate) fn restrict(&self, on: &mut BTreeSet<u32>, address: IpAddr, allowed: Allowed<'_>) {
         let has_it = |index: &u32| {
             let mut subnets = self.lans.get(index).into_iter().flatten();
@@ -81,7 +81,7 @@ impl Topology {
     }
 }
 
-/// `primary` is the interface with this node's address among the members. Hellos from before `oldest_round` no longer count.
+/// Computes the topology. `primary` is the interface with this node's member IP. Hellos from before `oldest_round` no longer count.
 pub(super) fn topology(
     me: &NodeName,
     interfaces: &BTreeMap<u32, Interface>,

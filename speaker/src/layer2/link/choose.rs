@@ -1,4 +1,4 @@
-//! On which interfaces an address is announced.
+//! On which interfaces a VIP is announced.
 //!
 //! An interface qualifies if all of this is true:
 //! - its carrier is up and ARP works on it (broadcast, not NOARP, an Ethernet address);
@@ -34,8 +34,8 @@ pub const SOFTWARE: [&str; 13] = [
     "lxc",
 ];
 
-/// Name prefixes of interfaces on which proxies and DNS caches put the addresses of Services: kube-proxy and ferrolb `kube-ipvs0`,
-/// kube-router `kube-dummy-if`.
+/// Name prefixes of interfaces on which proxies and DNS caches put the Service IPs: kube-proxy and ferrolb `kube-ipvs0`, kube-router
+/// `kube-dummy-if`.
 const SERVICE_INTERFACES: [&str; 2] = ["kube-", "nodelocaldns"];
 
 /// Whether the addresses of the interface with this name are the node's, and not those of Services.
@@ -70,7 +70,7 @@ pub fn is_candidate(link: &Link, patterns: &Patterns) -> bool {
     link.up && leads_to_lan(link, patterns)
 }
 
-/// Whether it would, if the interface were up.
+/// Whether the speaker would use the interface if it were up.
 pub fn leads_to_lan(link: &Link, patterns: &Patterns) -> bool {
     link.arp
         && link.mac.is_some()
@@ -116,7 +116,7 @@ pub(crate) fn has_family(links: &HostSnapshot, link: &Link, addr: IpAddr) -> boo
     addr.is_ipv4() || own.any(|a| a.net.addr().is_ipv6())
 }
 
-/// The interface with this node's address among the members, if it is down. It may have lost the address with its carrier.
+/// The interface with this node's member IP, if it is down. The interface may have lost the IP with its carrier.
 pub(crate) fn without_carrier(links: &HostSnapshot, own: Option<IpAddr>) -> Option<&Link> {
     let own = own?;
     let has_it = |link: &&Link| links.addresses(link.index).any(|a| a.net.addr() == own);

@@ -10,5 +10,5 @@ pub use choose::Patterns;
 
 pub use crate::compat::link::{Link, LinkAddress, LinkChange, Links, monitor, reverse, state};
 
-// `api` and `host` do not know each other, and both offer the mark.
+// `api` and `host` do not depend on each other, so both define this metric.
 const _: () = assert!(ferrolb_api::ownership::LINGER_METRIC == ferrolb_host::LINGER_METRIC);

@@ -1,8 +1,7 @@
 //! A socket for ARP, neighbour discovery or hellos on one interface: AF_PACKET bound to the protocol (packet(7)). Of IPv6, a filter lets
 //! only solicitations and advertisements through.
 //!
-//! It receives only the frames that the kernel's own protocols would take as having arrived on that interface
-//! (`__netif_receive_skb_core`):
+//! The socket receives only frames that the kernel's own protocols would attribute to its interface (`__netif_receive_skb_core`):
 //!
 //! | frame | counts for |
 //! |---|---|
@@ -31,7 +30,7 @@ use crate::layer2::hello::frame as hello;
 /// The largest frame without a VLAN tag. Neighbour discovery may have many options.
 const MAX_FRAME_BYTES: usize = 1514;
 
-/// What a socket receives.
+/// The protocol that a socket receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// ARP, for IPv4.
@@ -53,7 +52,7 @@ const IF_GREATER: u16 = 0x25;
 const DROP: libc::sock_filter = filter(0x06, 0, 0, 0);
 const ACCEPT: libc::sock_filter = filter(0x06, 0, 0, 0xffff);
 
-/// The beginning of a filter: drops what is not for this station on this interface. Binding does not do that, because the socket of a
+/// The beginning of a filter: drops what is not for this host on this interface. Binding does not do that, because the socket of a
 /// device also gets the frames that the kernel passes on to a VLAN or macvlan on top of it.
 const fn arrived_on(index: u32) -> [libc::sock_filter; 5] {
     let interface = (libc::SKF_AD_OFF + libc::SKF_AD_IFINDEX) as u32;
@@ -82,7 +81,7 @@ const NDP_ONLY: [libc::sock_filter; 7] = [
 /// Why a socket could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// The process may not open one.
+    /// The process has no permission to open a packet socket.
     #[error(
         "no permission to answer ARP and neighbour discovery on {0}: run as root or give the process the capability CAP_NET_RAW"
     )]
@@ -92,14 +91,14 @@ pub enum SocketError {
     Io(String, io::Error),
 }
 
-/// The socket.
+/// A packet socket for one protocol on one interface.
 #[derive(Debug)]
 pub struct FrameSocket {
     fd: AsyncFd<OwnedFd>,
 }
 
 impl FrameSocket {
-    /// Opens it on an interface; needs CAP_NET_RAW and a tokio runtime.
+    /// Opens the socket on an interface. Needs CAP_NET_RAW and a tokio runtime.
     pub fn open(link: &Link, protocol: Protocol) -> Result<Self, SocketError> {
         Self::bound(link.index, protocol).map_err(|e| match e.raw_os_error() {
             Some(libc::EPERM | libc::EACCES) => SocketError::NoRight(link.name.clone()),
@@ -136,12 +135,12 @@ impl FrameSocket {
         Ok(Self { fd: readable(fd)? })
     }
 
-    /// The next frame for this station. Fails when the interface goes down or is removed. Cancel safe.
+    /// The next frame for this host. Fails when the interface goes down or is removed. Cancel safe.
     pub async fn recv(&self) -> io::Result<Frame> {
         self.recv_with(Frame::parse).await
     }
 
-    /// The same for any protocol: the next frame that `parse` accepts.
+    /// Receives the next frame that `parse` accepts, for any protocol.
     pub async fn recv_with<T>(&self, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<T> {
         loop {
             let mut ready = self.fd.readable().await?;
@@ -158,14 +157,14 @@ impl FrameSocket {
         self.send_bytes(&frame.build())
     }
 
-    /// The same for any protocol.
+    /// Sends a raw frame of any protocol, without blocking.
     pub fn send_bytes(&self, frame: &[u8]) -> io::Result<()> {
         send(self.fd.as_raw_fd(), frame, MsgFlags::MSG_DONTWAIT)?;
         Ok(())
     }
 }
 
-/// Waits on the runtime until a descriptor is readable.
+/// Registers a descriptor with tokio for read readiness.
 fn readable(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an OwnedFd is open and does not change. It is closed only when it is dropped, together with the AsyncFd that now
     // owns it.

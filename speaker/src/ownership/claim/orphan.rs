@@ -1,4 +1,4 @@
-//! Rules 3 and 21: when this node may place an address, by its rank among the settled members, and which node gets it.
+//! Rules 3 and 21: when this node may place a VIP, by its rank among the settled members, and which node gets it.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -11,27 +11,27 @@ use crate::ownership::timers::Timers;
 /// Higher ranks never act, because they would all act at the same time.
 pub(crate) const LAST_RANK: u32 = 5;
 
-/// An address that needs a (new) claimant, or that another node may suit better than its claimant.
+/// A VIP that needs a (new) claimant, or that another node may suit better than its claimant.
 #[derive(Clone, Debug)]
 pub(crate) struct Orphan {
-    /// Since when some node could take it.
+    /// Since when some node has been able to take the VIP.
     placeable: Option<Duration>,
-    /// Nobody has ever claimed it, or for a while no node could take it. Placing it is not a failover, so it may wait until the
-    /// nodes know of it: otherwise the first one that does would get all such addresses.
+    /// The VIP was never claimed, or for a while no node could take it. Placing it is not a failover, so placement may wait until the
+    /// nodes know of it. Otherwise the first node to learn would get all such VIPs.
     fresh: bool,
-    /// All settled members could take it, so there is nobody to wait for.
+    /// All settled members could take the VIP, so placement need not wait.
     everyone: bool,
-    /// Its claimant announces it. It moves if a better node was available for this long.
+    /// Set if the claimant still announces the VIP: how long a better node must be available before the VIP moves.
     moves_after: Option<Duration>,
-    /// Its claimant is being drained, and so was every other node. Whatever drained all of them may end for all
-    /// of them, so the first one that is back does not get every address.
+    /// The claimant is draining, and so was every other node. The drain may end for all nodes together, so placement waits rather than
+    /// give every VIP to the first node that returns.
     stranded: bool,
     /// The claimant is alive but has reset. Placement waits a moment, because the claimant settles again if the cause was a short network
     /// break.
     claimant_has_reset: bool,
 }
 
-/// What else the time of a placement depends on.
+/// The cluster state that affects when this node places a VIP.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outlook {
     /// This node's rank among the settled members, lowest name first.
@@ -45,14 +45,14 @@ pub(crate) struct Outlook {
 pub(crate) struct Availability {
     pub(crate) some: bool,
     pub(crate) everyone: bool,
-    /// All of them are being drained.
+    /// All alive members are draining.
     pub(crate) all_drained: bool,
-    /// The address's claimant is alive but unsettled.
+    /// The VIP's claimant is alive but unsettled.
     pub(crate) claimant_has_reset: bool,
 }
 
 impl Orphan {
-    /// `fresh`: it was never claimed.
+    /// Creates an orphan. `fresh` means that the VIP was never claimed.
     pub(crate) fn new(fresh: bool) -> Self {
         Self {
             placeable: None,
@@ -64,12 +64,12 @@ impl Orphan {
         }
     }
 
-    /// Whether its claimant announces it.
+    /// Whether the claimant still announces the VIP.
     pub(crate) fn is_owned(&self) -> bool {
         self.moves_after.is_some()
     }
 
-    /// Another reason to move restarts its clock.
+    /// Sets the delay before a planned move. A different delay restarts the placement timer.
     pub(crate) fn set_moves_after(&mut self, wait: Option<Duration>) {
         if self.moves_after != wait {
             self.moves_after = wait;
@@ -78,7 +78,7 @@ impl Orphan {
         }
     }
 
-    /// Its clock restarts whenever no node can take it.
+    /// Records which members can take the VIP. The placement timer restarts whenever none can.
     pub(crate) fn update(&mut self, takers: Availability, now: Duration) {
         self.everyone = takers.everyone;
         self.claimant_has_reset = takers.claimant_has_reset;
@@ -87,12 +87,12 @@ impl Orphan {
         self.placeable = takers.some.then(|| self.placeable.unwrap_or(now));
     }
 
-    /// A stall of this node does not count as time that it waited.
+    /// Excludes a stall of this node from the placement timer.
     pub(crate) fn postpone(&mut self, stall: Duration, now: Duration) {
         self.placeable = self.placeable.map(|at| (at + stall).min(now));
     }
 
-    /// When this node may place it, if ever.
+    /// When this node may place the VIP, if ever.
     pub(crate) fn due(&self, config: &Timers, outlook: Outlook) -> Option<Duration> {
         if outlook.rank > LAST_RANK {
             return None;

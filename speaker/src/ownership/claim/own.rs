@@ -1,13 +1,13 @@
-//! Which addresses this node answers for, and how long it continues after it became ineligible (rule 5).
+//! Which VIPs this node answers for, and how long it continues after it became ineligible (rule 5).
 //!
 //! An owner that becomes ineligible answers until its successor speaks, so a planned move leaves no gap. It answers for the grace
-//! period while nobody has taken the address, and for the tail once another node has named a successor.
+//! period while nobody has taken the VIP, and for the tail once another node has named a successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The addresses this node answers for, each with the time to stop if one is set.
+/// The VIPs this node answers for, each with the time to stop if one is set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Own {
     answering: BTreeSet<IpAddr>,
@@ -19,25 +19,25 @@ impl Own {
         self.answering.contains(addr)
     }
 
-    /// Answers without a limit. Returns true if this node did not answer before.
+    /// Starts answering for a VIP, with no deadline. Returns true if this node did not answer before.
     pub(crate) fn start(&mut self, addr: IpAddr) -> bool {
         self.limits.remove(&addr);
         self.answering.insert(addr)
     }
 
-    /// Stops. Returns true if this node answered.
+    /// Stops answering for a VIP. Returns true if this node was answering.
     pub(crate) fn stop(&mut self, addr: &IpAddr) -> bool {
         self.limits.remove(addr);
         self.answering.remove(addr)
     }
 
-    /// Stops answering for all. Returns the addresses it answered for.
+    /// Stops answering for all VIPs, and returns them.
     pub(crate) fn stop_all(&mut self) -> BTreeSet<IpAddr> {
         self.limits.clear();
         std::mem::take(&mut self.answering)
     }
 
-    /// Answers until `until` at the latest, if it answers at all. An earlier limit stays.
+    /// Sets a deadline for a VIP that this node answers for. An earlier deadline is kept.
     pub(crate) fn limit(&mut self, addr: IpAddr, until: Duration) {
         if self.answering.contains(&addr) {
             let limit = self.limits.entry(addr).or_insert(until);
@@ -45,12 +45,12 @@ impl Own {
         }
     }
 
-    /// Whether it answers for a limited time only.
+    /// Whether this node answers for the VIP only until a deadline.
     pub(crate) fn limited(&self, addr: &IpAddr) -> bool {
         self.limits.contains_key(addr)
     }
 
-    /// The addresses whose time has run out.
+    /// The VIPs whose deadline has passed.
     pub(crate) fn over(&self, now: Duration) -> Vec<IpAddr> {
         self.limits
             .iter()
@@ -59,7 +59,7 @@ impl Own {
             .collect()
     }
 
-    /// When the time of the next one runs out.
+    /// The earliest deadline of any VIP.
     pub(crate) fn next(&self) -> Option<Duration> {
         self.limits.values().min().copied()
     }

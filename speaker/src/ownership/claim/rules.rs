@@ -1,4 +1,4 @@
-//! Rules 1 and 6: which of two claims to an address is better, and which epoch a new claim gets.
+//! Rules 1 and 6: which of two claims to a VIP is better, and which epoch a new claim gets.
 //!
 //! Pure comparisons. The order depends on which members the caller sees as live, so all nodes share it only once their views
 //! agree. For one view the order is total and merging claims is commutative.
@@ -9,14 +9,14 @@ use std::net::IpAddr;
 use crate::ownership::member::hash;
 use crate::ownership::message::{ClaimEntry, NodeName};
 
-/// Who announces an address.
+/// A node's claim to announce a VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The claimant.
     pub node: NodeName,
     /// Later claims have higher epochs.
     pub epoch: u64,
-    /// No majority of the known nodes has confirmed it.
+    /// No majority of the known nodes has confirmed the claim.
     pub provisional: bool,
 }
 
@@ -31,7 +31,7 @@ impl From<&ClaimEntry> for Claim {
 }
 
 impl Claim {
-    /// The claim as it travels.
+    /// Converts the claim to its wire form.
     pub fn entry(&self, addr: IpAddr) -> ClaimEntry {
         ClaimEntry {
             addr,
@@ -47,7 +47,7 @@ impl Claim {
     }
 }
 
-/// The rendezvous score of a node for an address. The higher score wins a tie.
+/// The rendezvous score of a node for a VIP. The higher score wins a tie.
 pub fn score(addr: &IpAddr, node: &NodeName) -> u64 {
     hash::pair(hash::addr(addr), hash::bytes(node.as_str().as_bytes()))
 }
@@ -68,8 +68,8 @@ pub fn order<Standing: Ord>(
         .then_with(|| a.node.cmp(&b.node))
 }
 
-/// Rule 6: higher than every epoch seen for this address, and rising even when all nodes lost their memory. `wall` is Unix time
-/// in milliseconds. A wrong clock does no harm.
+/// Rule 6: higher than every epoch seen for this VIP, and rising even when all nodes lost their memory. `wall` is Unix time in
+/// milliseconds. A wrong clock does no harm.
 pub fn next_epoch(highest: u64, wall: u64) -> u64 {
     highest.saturating_add(1).max(wall)
 }

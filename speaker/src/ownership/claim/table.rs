@@ -1,7 +1,7 @@
-//! One slot per existing address with its best known claim, an index by claimant, and a digest that every change updates.
+//! One slot per existing VIP with its best known claim, an index by claimant, and a digest that every change updates.
 //!
-//! Claims for addresses that do not exist here yet are kept outside the table and the digest. Nodes learn of a new address at
-//! different times, and a claim that arrives first must not be lost. These claims are forgotten after a while.
+//! Claims for VIPs that do not exist here yet are kept outside the table and the digest. Nodes learn of a new VIP at different times,
+//! and a claim that arrives first must not be lost. These claims are forgotten after a while.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,25 +11,25 @@ use std::time::Duration;
 use super::rules::Claim;
 use crate::ownership::message::{ClaimEntry, NodeName};
 
-/// The most claims for unknown addresses that are kept.
+/// The maximum number of claims for unknown VIPs that are kept.
 const MAX_EARLY_CLAIMS: usize = 16_384;
 
-/// What is known of one address.
+/// The best known claim and highest epoch for one VIP.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Slot {
     pub(crate) claim: Option<Claim>,
-    /// The highest epoch ever seen for it.
+    /// The highest epoch ever seen for the VIP.
     pub(crate) highest: u64,
 }
 
-/// All existing addresses.
+/// The claim table, with one slot for each existing VIP.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Claims {
     slots: BTreeMap<IpAddr, Slot>,
     by_node: BTreeMap<NodeName, BTreeSet<IpAddr>>,
     digest: u64,
     early: BTreeMap<IpAddr, (ClaimEntry, Duration)>,
-    /// Addresses that came or went, or whose announcer may be another one now, since somebody asked.
+    /// VIPs that were added, were removed or may have changed announcer since the last `take_touched`.
     touched: BTreeSet<IpAddr>,
 }
 
@@ -56,12 +56,12 @@ impl Claims {
             .filter_map(|(a, s)| s.claim.as_ref().map(|c| (a, c)))
     }
 
-    /// The addresses that `node` claims.
+    /// The VIPs that `node` claims.
     pub(crate) fn of(&self, node: &NodeName) -> impl Iterator<Item = &IpAddr> {
         self.by_node.get(node).into_iter().flatten()
     }
 
-    /// The addresses that `node` claims: first those that follow this one, then all from the first.
+    /// The VIPs that `node` claims: first those after `last`, then all from the start.
     pub(crate) fn after(
         &self,
         node: &NodeName,
@@ -72,7 +72,7 @@ impl Claims {
         all.flat_map(move |all| all.range(from).chain(all))
     }
 
-    /// How many addresses `node` claims.
+    /// How many VIPs `node` claims.
     pub(crate) fn load(&self, node: &NodeName) -> usize {
         self.by_node.get(node).map_or(0, BTreeSet::len)
     }
@@ -122,23 +122,23 @@ impl Claims {
         old
     }
 
-    /// Notes that another node may announce these addresses now.
+    /// Notes that another node may announce these VIPs now.
     pub(crate) fn touch(&mut self, addrs: impl IntoIterator<Item = IpAddr>) {
         self.touched.extend(addrs);
     }
 
-    /// The same for everything that `node` claims.
+    /// Records that the announcer of each VIP claimed by `node` may have changed.
     pub(crate) fn touch_those_of(&mut self, node: &NodeName) {
         let claimed = self.by_node.get(node).into_iter().flatten();
         self.touched.extend(claimed);
     }
 
-    /// The addresses whose claim or announcer may have changed since the last call.
+    /// The VIPs whose claim or announcer may have changed since the last call.
     pub(crate) fn take_touched(&mut self) -> BTreeSet<IpAddr> {
         std::mem::take(&mut self.touched)
     }
 
-    /// Keeps a claim of an address that does not exist here.
+    /// Keeps a claim of a VIP that does not exist here.
     pub(crate) fn keep_early(&mut self, entry: &ClaimEntry, now: Duration) {
         let known = self.early.get(&entry.addr);
         let newer = known.is_none_or(|(old, _)| old.epoch <= entry.epoch);
@@ -151,13 +151,13 @@ impl Claims {
         self.early.retain(|_, (_, at)| *at >= before);
     }
 
-    /// Adds an address. Returns the claim that waited for it.
+    /// Adds a VIP. Returns the claim that waited for it.
     pub(crate) fn add(&mut self, addr: IpAddr) -> Option<ClaimEntry> {
         self.slots.entry(addr).or_default();
         self.early.remove(&addr).map(|(e, _)| e)
     }
 
-    /// Removes an address and everything known about it.
+    /// Removes a VIP and everything known about it.
     pub(crate) fn remove(&mut self, addr: IpAddr) {
         self.set(addr, None);
         self.slots.remove(&addr);

@@ -1,4 +1,4 @@
-//! Which absent members may be asked under `--arp-rate-limit`. Pure.
+//! Decides which absent members may be contacted under `--arp-rate-limit`. Pure.
 //!
 //! Any packet to a machine on the LAN that is switched off makes the kernel send an ARP request each second. So such members take turns.
 //! One that comes back is heard by its own hellos and messages, and need not wait for its turn.

@@ -19,12 +19,12 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(120);
 pub(super) struct Drops {
     count: u64,
     limit: RateLimit<(Rejected, Option<NodeName>)>,
-    /// The last report about each member, and about one station that is no member, with its time.
+    /// The last report about each member, and about one host that is no member, with its time.
     reports: BTreeMap<Option<NodeName>, (Problem, Duration)>,
 }
 
 impl Drops {
-    /// A datagram was dropped. Returns whether that was reported.
+    /// Counts a dropped datagram. Returns whether the drop was also reported.
     pub(super) fn record(
         &mut self,
         from: IpAddr,
@@ -47,12 +47,13 @@ impl Drops {
         true
     }
 
-    /// A member is understood now. Returns whether there was a report about it.
+    /// Clears the drop report for a member whose datagrams are now accepted. Returns whether there was one.
     pub(super) fn forget(&mut self, member: &NodeName) -> bool {
         !self.reports.is_empty() && self.reports.remove(&Some(member.clone())).is_some()
     }
 
-    /// A new node may speak before the list that names it arrives here. Returns whether there was a report about one.
+    /// Clears the report about an unknown sender that is now a member: a new node's datagrams may arrive before the member list does.
+    /// Returns whether there was such a report.
     pub(super) fn forget_joined(&mut self, members: &Directory) -> bool {
         let joined = matches!(
             self.reports.get(&None),
@@ -61,7 +62,7 @@ impl Drops {
         joined && self.reports.remove(&None).is_some()
     }
 
-    /// How many were dropped since the start.
+    /// How many datagrams were dropped since startup.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
@@ -71,7 +72,7 @@ impl Drops {
         self.recent(now).map(|(_, problem)| problem)
     }
 
-    /// The members that they are about.
+    /// The members whose datagrams were recently reported as dropped.
     pub(super) fn members(&self, now: Duration) -> impl Iterator<Item = &NodeName> {
         self.recent(now).filter_map(|(member, _)| member)
     }

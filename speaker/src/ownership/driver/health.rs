@@ -13,7 +13,7 @@ use crate::snapshot;
 /// How long a member may be alive without being heard here before this is reported: some messages are lost on any network.
 const PARTITION_REPORT_DELAY: Duration = Duration::from_secs(5);
 
-/// What was last logged and found.
+/// The membership health that was last logged or detected.
 #[derive(Debug)]
 pub(super) struct Health {
     port: u16,
@@ -146,7 +146,7 @@ impl Health {
         problems
     }
 
-    /// That this node is late often, if it is.
+    /// A `Slow` problem if this node's loop is often late.
     fn slow(&self, machine: &Machine) -> Option<Problem> {
         let multiplier = machine.multiplier();
         let failover = self.failover * u32::from(multiplier);

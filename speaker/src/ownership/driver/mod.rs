@@ -37,7 +37,7 @@ pub fn clock() -> Clock {
     }
 }
 
-/// What arrived on the members' socket.
+/// An input received on the member socket.
 #[derive(Debug)]
 pub(crate) enum Received {
     /// An event for [`Ownership::step`].
@@ -86,7 +86,7 @@ impl Ownership {
         })
     }
 
-    /// What an announcer may ask.
+    /// A read-only view of ownership for announcers.
     pub(crate) fn view(&self) -> View<'_> {
         View::new(
             &self.machine,
@@ -96,12 +96,11 @@ impl Ownership {
         )
     }
 
-    /// The machine, to read.
     pub(crate) fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// Passes an event to the machine, and sends what it says to other members.
+    /// Passes an event to the state machine and sends the resulting messages to other members.
     pub(crate) fn step(&mut self, event: Event) -> Update {
         let (clock, settled) = (clock(), self.machine.is_settled());
         let refuted_deaths = self.machine.refuted_deaths();
@@ -111,7 +110,7 @@ impl Ownership {
         let mut update = Update {
             reassigned: self.machine.take_touched(),
             settled_changed: self.machine.is_settled() != settled,
-            // By then, those who lose have stopped.
+            // By then, the nodes whose claims lose have stopped announcing.
             reannounce_at: refuted.then(|| clock.now + self.timers.tail),
             ..Update::default()
         };
@@ -165,7 +164,7 @@ impl Ownership {
         update
     }
 
-    /// Opens the sockets that are not open. Returns what keeps this node from talking to the members.
+    /// Opens any closed sockets. Returns the problems that prevent communication with other members.
     pub(crate) fn open_sockets(&mut self) -> Vec<Problem> {
         let mut problems = self.socket.open(&self.members);
         problems.extend(self.members.problems());
@@ -253,7 +252,7 @@ impl Ownership {
         self.socket.send(to, &Message::LinkStates(payload), true);
     }
 
-    /// This node got another key.
+    /// Starts a rotation to a new member key.
     pub(crate) fn set_key(&mut self, key: Key) {
         self.rotation = Some(KeyRotation::begin(crate::clock::now()));
         self.socket.begin_rotation(key);

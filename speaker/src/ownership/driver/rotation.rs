@@ -17,7 +17,7 @@ pub(super) struct KeyRotation {
     began: Duration,
     /// Since when every live member uses the new key.
     done: Option<Duration>,
-    /// The live members that do not.
+    /// The live members that still use the previous key.
     behind: BTreeSet<NodeName>,
 }
 
@@ -46,7 +46,7 @@ impl KeyRotation {
         self.done.is_some_and(|since| now >= since + OLD_KEY_GRACE)
     }
 
-    /// That some members have not changed over for a long time.
+    /// An `OldKey` problem if some members are overdue in switching to the new key.
     pub(super) fn problem(&self, me: &NodeName, now: Duration) -> Option<Problem> {
         (self.is_overdue(now) && !self.behind.is_empty()).then(|| Problem::OldKey {
             node: me.to_string(),

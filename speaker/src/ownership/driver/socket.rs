@@ -19,7 +19,7 @@ use crate::problem::{BindFailure, Cause, Problem};
 #[derive(Debug)]
 pub(super) struct MemberSocket {
     port: u16,
-    /// The newest key alone. It counts while there is no transport.
+    /// Only the newest key, used while there is no transport.
     keys: Keys,
     address: Option<IpAddr>,
     transport: Option<Transport>,
@@ -105,7 +105,7 @@ impl MemberSocket {
         problems
     }
 
-    /// The keys that count now.
+    /// The keys that are currently accepted.
     pub(super) fn keys(&self) -> &Keys {
         self.transport.as_ref().map_or(&self.keys, Transport::keys)
     }
@@ -159,7 +159,7 @@ impl MemberSocket {
         }
     }
 
-    /// From now on, this key counts beside the previous one.
+    /// Starts accepting `key` in addition to the previous key.
     pub(super) fn begin_rotation(&mut self, key: Key) {
         if let Some(transport) = &mut self.transport {
             transport.want(&key);
@@ -167,13 +167,13 @@ impl MemberSocket {
         self.keys = Keys::new(&key);
     }
 
-    /// Tells the members that do not use the new key yet that this one has it, and returns who they are.
+    /// Sends a key notice to the members that do not use the new key yet, and returns them.
     pub(super) fn continue_rotation(&mut self) -> BTreeSet<NodeName> {
         let transport = self.transport.as_mut();
         transport.map(Transport::exchange).unwrap_or_default()
     }
 
-    /// From now on, only the new key counts.
+    /// Stops accepting previous keys.
     pub(super) fn end_rotation(&mut self) {
         if let Some(transport) = &mut self.transport {
             transport.settle();

@@ -1,5 +1,4 @@
-//! The decisions about addresses: merges the claims of others, issues this node's, and says which addresses it answers for (rules 1,
-//! 2 and 5).
+//! The decisions about VIPs: merges the claims of others, issues this node's, and says which VIPs it answers for (rules 1, 2 and 5).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,7 +19,7 @@ use crate::ownership::claim::rules::{self, Claim};
 use crate::ownership::member::table::Member;
 use crate::ownership::message::{ClaimEntry, NodeName};
 
-/// The most addresses that one tick reviews, and the most that it places.
+/// The limit on VIPs reviewed per tick, and separately on VIPs placed per tick.
 pub(super) const MAX_ADDRESSES_PER_TICK: usize = 512;
 
 #[derive(Clone, Debug, Default)]
@@ -35,17 +34,17 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Whether this node answers for an address, unless it is paused.
+    /// Whether this node answers for a VIP, unless it is paused.
     pub(super) fn announces(&self, addr: &IpAddr) -> bool {
         self.own.contains(addr)
     }
 
-    /// Counts the addresses that this node took over.
+    /// Counts the VIPs that this node took over.
     pub(super) fn takeovers(&self) -> Tally {
         self.takeovers
     }
 
-    /// Withdraws every address, and forgets all plans.
+    /// Withdraws every VIP, and forgets all plans.
     pub(super) fn restart(&mut self, out: &mut Outbox) {
         for addr in self.own.stop_all() {
             out.push(Action::Withdraw(addr));
@@ -67,13 +66,13 @@ impl Addresses {
         self.votes.requeue_all();
     }
 
-    /// A member acknowledges a grant or gives its vote.
+    /// Records a member's acknowledgement of a grant, or its vote.
     pub(super) fn acknowledged(&mut self, view: &mut View, by: &NodeName, seq: u64) {
         self.grants.acknowledged(by, seq);
         self.votes.acknowledged(view, by, seq);
     }
 
-    /// Addresses that came and went.
+    /// Adds new VIPs to the claim table, and withdraws and removes deleted ones.
     pub(super) fn update(&mut self, view: &mut View, out: &mut Outbox, moved: Moved) {
         for addr in moved.removed {
             if view.claims().get(&addr).is_none() {
@@ -98,7 +97,7 @@ impl Addresses {
         view.request_tick();
     }
 
-    /// When a tick has something to do here.
+    /// When the next withdrawal, placement, rebalance, grant or vote is due.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         let times = [
             self.own.next(),
@@ -110,7 +109,7 @@ impl Addresses {
         times.into_iter().flatten().min()
     }
 
-    /// Takes the decisions that are due. Returns whether addresses are left for the next tick.
+    /// Takes the decisions that are due. Returns whether VIPs are left for the next tick.
     pub(super) fn tick(
         &mut self,
         view: &mut View,
@@ -150,7 +149,7 @@ impl Addresses {
         are_left
     }
 
-    /// Decides whether an address needs another claimant, and whether this node answers for it.
+    /// Decides whether a VIP needs another claimant, and whether this node answers for it.
     fn review(
         &mut self,
         view: &mut View,
@@ -213,7 +212,7 @@ impl Addresses {
         }
     }
 
-    /// Rule 30: gives some of these addresses, which have no flows, to latecomers.
+    /// Rule 30: gives some of these VIPs, which have no flows, to latecomers.
     pub(super) fn spread(
         &mut self,
         view: &mut View,
@@ -248,7 +247,7 @@ impl Addresses {
     ) -> Option<ClaimEntry> {
         let slot = view.claims().get(&addr)?;
         let before = slot.claim.clone();
-        // What this node would have heard from the owner is unknown if only frames on the LAN show that it is alive.
+        // If only LAN frames show that the owner is alive, this node may have missed its messages.
         let planned = before.as_ref().filter(|c| view.members().heard(&c.node));
         let claim = Claim {
             epoch: view.next_epoch(slot.highest),
@@ -259,7 +258,7 @@ impl Addresses {
         self.loans.moved(view, addr, before.as_ref(), &claim);
         view.claims_mut().set(addr, Some(claim.clone()));
         view.mark_changed();
-        // An owner that could go on learns of its successor from the successor itself, and answers until then.
+        // An owner that can still serve keeps answering until the successor itself reports the claim.
         if !owned || mine {
             out.broadcast_claim(addr);
         }
@@ -270,12 +269,12 @@ impl Addresses {
             return None;
         }
         self.own.limit(addr, handover_end(view, &claim.node, owned));
-        // Another node may suit it even better, as soon as that is available.
+        // An even better node may become available for the VIP.
         view.mark_dirty(addr);
         Some(claim.entry(addr))
     }
 
-    /// Rule 1 for one claim that `from` holds.
+    /// Rule 1: merges one claim received from `from`.
     pub(super) fn merge(
         &mut self,
         view: &mut View,
@@ -329,7 +328,7 @@ impl Addresses {
         } else if *from == new.node {
             self.withdraw(view, out, addr);
         } else if old.is_some_and(|c| c.node == *view.me()) {
-            // Another node than the successor reports it. In a planned move, the successor may not answer yet.
+            // The claim came from a node other than the successor. In a planned move, the successor may not answer yet.
             let limited = self.own.limited(&addr);
             let moves = self.placer.contains(&addr) || balancer::is_balancing(view, from);
             if (limited || moves) && view.members().live(&new.node) {
@@ -358,7 +357,8 @@ impl Addresses {
     }
 }
 
-/// Until when an owner answers while its successor has not spoken. If it could go on, it waits until the successor would count as dead.
+/// The deadline until which an owner answers while waiting for its successor. An owner that can still serve waits until the successor
+/// would be declared dead.
 fn handover_end(view: &View, successor: &NodeName, could_go_on: bool) -> Duration {
     let timers = view.timers();
     let multiplier = view.members().get(successor).map_or(1, Member::multiplier);

@@ -1,7 +1,7 @@
-//! Rule 20: spreads the addresses evenly, as long as any member asks for it (`ferrolb rebalance`).
+//! Rule 20: spreads the VIPs evenly, as long as any member asks for it (`ferrolb rebalance`).
 //!
-//! Otherwise an address stays where it is, because each move breaks the connections to it. So after a node has returned, it has none.
-//! The elected member moves one address after another (a planned move), from the nodes with the most to those with the fewest.
+//! Otherwise a VIP stays where it is, because each move breaks the connections to it. So after a node has returned, it has none. The
+//! elected member moves one VIP after another (a planned move), from the nodes with the most to those with the fewest.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -18,14 +18,14 @@ pub(super) struct Balancer {
 }
 
 impl Balancer {
-    /// When this node may move the next address.
+    /// When this node may move the next VIP.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         let is_active =
             view.is_settled() && is_balancing(view, view.me()) && !view.is_partitioned();
         is_active.then_some(self.next_move)
     }
 
-    /// The address to move now, if any. `is_busy`: an earlier grant is still under way.
+    /// The VIP to move now, if any. `is_busy`: an earlier grant is still under way.
     pub(super) fn tick(
         &mut self,
         view: &View,
@@ -53,13 +53,13 @@ impl Balancer {
     }
 }
 
-/// Whether this is the member that moves addresses to spread them evenly now.
+/// Whether this is the member that moves VIPs to spread them evenly now.
 pub(super) fn is_balancing(view: &View, node: &NodeName) -> bool {
     let asks = |m: &Member| m.status == Status::Alive && m.asks.balance;
     view.placer() == Some(node) && view.members().iter().any(|(_, m)| asks(m))
 }
 
-/// An address of a node that has many, and a node with at least two fewer that suits it as well.
+/// Finds a VIP to move from a heavily loaded node to an equally suitable node with at least two fewer VIPs.
 fn find_move(view: &View, placer: &Placer, preferences: &Preferences) -> Option<Placement> {
     let candidates = view.members().candidates();
     let mut nodes: Vec<_> = candidates

@@ -74,7 +74,7 @@ impl IndirectProbes {
         self.0.iter().map(|p| p.until).min()
     }
 
-    /// No probe ends before this time.
+    /// Extends every probe's deadline to at least `until`.
     pub(super) fn prolong(&mut self, until: Duration) {
         for probe in &mut self.0 {
             probe.until = probe.until.max(until);
@@ -87,7 +87,7 @@ fn answer(out: &mut Outbox, asker: &NodeName, member: &NodeName, heard: bool) {
     out.send(asker, Message::Answer { member, heard });
 }
 
-/// A held member has no agent, so its kernel is asked.
+/// Pings a member's agent, or its kernel if the member is held and so has no agent.
 fn ping(out: &mut Outbox, name: &NodeName, member: &Member) {
     match member.status {
         Status::Held => out.push(Action::KernelPing(name.clone())),
@@ -110,7 +110,7 @@ pub(super) fn due(view: &View) -> Option<Duration> {
     view.live_others().flat_map(|(_, m)| due(m)).flatten().min()
 }
 
-/// `None` if this node does not watch the member.
+/// The failure detector's verdict on a member. `None` if this node does not watch the member.
 fn judge(view: &View, m: &Member, mine: u8) -> Option<Verdict> {
     m.watch
         .judge(view.timers(), m.multiplier_with(mine), view.now())
@@ -139,7 +139,7 @@ pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
                 Verdict::Hold | Verdict::Declare => dead.push(name.clone()),
                 Verdict::Wait(_) => {}
             }
-            // A packet filter may keep its messages away. Then it still answers on the LAN. A question may be lost.
+            // A firewall may drop the member's messages while it still answers on the LAN. Repeat the probe, which may be lost.
             if m.status == Status::Alive && m.watch.is_lan_probe_due(now) {
                 lan_probes.push(name.clone());
             }
@@ -183,8 +183,9 @@ fn suspect(view: &mut View, out: &mut Outbox, rng: &mut Rng, node: &NodeName) {
     out.send_to_each(helpers, Message::Suspect { member });
 }
 
-/// Another address for each suspicion: a member may still answer for one only because its kernel has that one too. It does not answer
-/// for what it may not announce, and this node may be on another network than that.
+/// Chooses the VIP with which to probe a suspected member on the LAN. Each suspicion uses another VIP, because the member's kernel
+/// alone may answer for one. The member must be eligible for the VIP, and preferably this node too, since it may otherwise be on
+/// another network.
 fn choose_lan_target(view: &mut View, node: &NodeName) {
     let last = view.members().get(node).and_then(|m| m.watch.lan_target());
     let claimed = || view.claims().after(node, last).copied();
@@ -233,14 +234,14 @@ pub(super) fn watch_assigned(view: &mut View) {
     }
 }
 
-/// A member sends its heartbeats to others from now on.
+/// Stops watching a member that now sends its heartbeats elsewhere.
 pub(super) fn unwatch(view: &mut View, node: &NodeName) {
     if let Some(m) = view.touch(node) {
         m.watch.stop();
     }
 }
 
-/// A helper reports whether it heard a suspected member.
+/// Records a helper's report on whether it reached a suspected member.
 pub(super) fn helper_answered(view: &mut View, helper: &NodeName, member: &NodeName, heard: bool) {
     let now = view.now();
     if let Some(m) = view.touch(member)
@@ -267,8 +268,8 @@ pub(super) fn kernel_answered(view: &mut View, node: &NodeName) -> bool {
     is_held
 }
 
-/// Rule 16: a member that is silent here still answers for its address on the LAN. So it is alive, and a packet filter or another key
-/// keeps its messages away. Its addresses are not taken.
+/// Rule 16: a member that is silent here still answers for its VIP on the LAN. So it is alive, and a packet filter or another key
+/// keeps its messages away. Its VIPs are not taken.
 pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName) {
     // A node that hears nobody keeps asking all others. The more there are, the less often it asks each.
     let lan_only = view
@@ -289,7 +290,7 @@ pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName)
     membership::notify(view, out, node);
 }
 
-/// While this node cannot receive or cannot send, silence says nothing about the others.
+/// Resets all silence timers. Silence proves nothing while this node cannot receive or send.
 pub(super) fn forgive_silence(view: &mut View) {
     let now = view.now();
     for (_, m) in view.touch_all() {
@@ -297,7 +298,7 @@ pub(super) fn forgive_silence(view: &mut View) {
     }
 }
 
-/// This node slept. The others get a moment to answer before any is declared dead.
+/// Gives other members time to answer after this node was paused, before any is declared dead.
 pub(super) fn slept(view: &mut View) {
     let spared = view.now() + view.timers().heartbeat;
     let held = view.now() + view.timers().suspect;

@@ -12,8 +12,8 @@ use crate::ownership::message::{ELIGIBLE_NODES, ELIGIBLE_PART, Eligible, Eligibl
 /// How many absent members are sent the eligibility list again. The first by name are enough, because they place the orphans.
 const MAX_ABSENT_RECEIVERS: usize = 3;
 
-/// Sends this node's eligibility to some absent members, which get no changes otherwise. After a one-way failure they still hear this node,
-/// and would leave it an address that it has given up.
+/// Sends this node's eligibility to some absent members, which get no changes otherwise. After a one-way failure they still hear this
+/// node, and would leave it a VIP that it has given up.
 pub(super) fn repeat_to_absent(view: &View, out: &mut Outbox) {
     let is_given_up = |addr| !view.is_eligible(view.me(), addr);
     if view.is_minority() && view.claims().of(view.me()).any(is_given_up) {
@@ -24,7 +24,7 @@ pub(super) fn repeat_to_absent(view: &View, out: &mut Outbox) {
     }
 }
 
-/// This is what this node may announce.
+/// Replaces the set of VIPs that this node may announce, and publishes the change.
 pub(super) fn replace_own(view: &mut View, out: &mut Outbox, set: &BTreeSet<IpAddr>) {
     view.own_list_arrived();
     let Some(mine) = view.own_list() else {
@@ -36,7 +36,7 @@ pub(super) fn replace_own(view: &mut View, out: &mut Outbox, set: &BTreeSet<IpAd
     }
 }
 
-/// The same, given what changed.
+/// Applies and publishes an incremental change to the VIPs that this node may announce.
 pub(super) fn change_own(view: &mut View, out: &mut Outbox, mut moved: Moved) {
     let Some(mine) = view.own_list() else {
         return;
@@ -63,7 +63,7 @@ fn publish(view: &mut View, out: &mut Outbox, moved: Moved) {
     view.mark_changed();
 }
 
-/// A part of the list of some nodes.
+/// Merges one received part of an eligibility list, for each node that shares the list.
 pub(super) fn merge_part(view: &mut View, out: &mut Outbox, entry: &Eligible) {
     for (node, version) in entry.nodes.iter().take(ELIGIBLE_NODES) {
         if node == view.me() && view.has_own_list() {
@@ -75,7 +75,7 @@ pub(super) fn merge_part(view: &mut View, out: &mut Outbox, entry: &Eligible) {
             continue;
         }
         if view.change_list(node, |list| list.receive(*version, entry)) {
-            // Before its first list it was taken to be eligible for whatever it claims.
+            // Until its first list arrived, the node was assumed eligible for all its claims.
             view.claims_mut().touch_those_of(node);
         }
     }
@@ -87,7 +87,7 @@ pub(super) fn merge_change(view: &mut View, change: &EligibleChange) {
     }
 }
 
-/// Another node holds this version of this node's list. If it is newer, it comes from an earlier life and must be exceeded.
+/// Raises the version of this node's eligibility list above a newer `version` that a member kept from an earlier incarnation.
 fn supersede(view: &mut View, out: &mut Outbox, version: u64) {
     let me = view.me().clone();
     let was_newer = view.change_list(&me, |list| {

@@ -17,7 +17,7 @@ pub struct Clock {
     pub wall: u64,
 }
 
-/// Addresses that joined and left a set. None is in both.
+/// VIPs that joined and left a set. None is in both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
     /// In the set now.
@@ -41,27 +41,27 @@ impl Moved {
     }
 }
 
-/// How much the advertisements of an address prefer each node. A node that is missing here has weight 0.
+/// How much the advertisements of a VIP prefer each node. A node that is missing here has weight 0.
 pub type Weights = Arc<BTreeMap<NodeName, u32>>;
 
-/// The bit of a weight which says that the node serves, while the endpoints of another node terminate or that node has lost a LAN. An
-/// address moves to such a node at once.
+/// The bit of a weight which says that the node serves, while the endpoints of another node terminate or that node has lost a LAN. A
+/// VIP moves to such a node at once.
 pub const READY_ENDPOINTS_BIT: u32 = 1 << 31;
-/// The bit of a weight which says that the node does not reach the endpoints. Any node without it is better, and gets the address at once.
+/// The bit of a weight which says that the node does not reach the endpoints. Any node without it is better, and gets the VIP at once.
 pub(crate) const UNSERVED_BIT: u32 = 1 << 30;
 /// The bit of a weight which says that the node is cordoned. It ranks like a drained node.
 pub(crate) const CORDONED_BIT: u32 = 1 << 29;
 /// Set with [`CORDONED_BIT`] if a move would break sessions. The cordon then does not count against the VIP's current owner.
 pub(crate) const PINNED_BIT: u32 = 1 << 28;
 
-/// What happened to this node since its start.
+/// This node's counts of failovers, moves and false deaths since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Addresses that it took over because their announcer was gone or could not go on.
+    /// VIPs that this node took over because their announcer was gone or could no longer serve.
     pub failovers: u64,
-    /// Addresses that it took over from an announcer that could have gone on.
+    /// VIPs that this node took over from an announcer that could still serve.
     pub moves: u64,
-    /// How often others took it for dead although it was running.
+    /// How often other members declared this node dead while it was running.
     pub false_deaths: u64,
 }
 
@@ -75,7 +75,7 @@ pub enum Event {
     Received {
         /// The sender.
         from: NodeName,
-        /// What it said.
+        /// The received message.
         message: Message,
     },
     /// The kernel of this member's node answered "port unreachable" (`ECONNREFUSED`): the node is alive, but its agent does not
@@ -83,31 +83,30 @@ pub enum Event {
     Refused(NodeName),
     /// The kernel of this member's node answered a [`Action::KernelPing`].
     KernelAnswered(NodeName),
-    /// The addresses that this node may announce: known, with an endpoint, programmed, with an interface. Send the
-    /// first set only after the first programming pass: until then the others keep using what they knew.
+    /// The VIPs that this node may announce: known, with an endpoint, programmed, with an interface. Send the first set only after the
+    /// first programming pass: until then the others keep using what they knew.
     Eligible(BTreeSet<IpAddr>),
-    /// What changed in that set since. It may name addresses that are already as it says.
+    /// An incremental change to the VIPs that this node may announce. Redundant entries are allowed.
     EligibleMoved(Moved),
-    /// Addresses that exist from now on, or no longer. It may name addresses that are already as it says.
+    /// VIPs that were created or deleted. Redundant entries are allowed.
     Addresses(Moved),
-    /// The addresses that the previous agent of this node has left to the kernel. Send it before the first tick.
+    /// The VIPs that the previous agent of this node has left to the kernel. Send it before the first tick.
     Inherited(BTreeSet<IpAddr>),
     /// All nodes that exist, with or without this one.
     Known(BTreeSet<NodeName>),
-    /// How much the advertisements of these addresses prefer each node, where that changed; `None`: they prefer none.
+    /// How much the advertisements of these VIPs prefer each node, where that changed; `None`: they prefer none.
     Preferred(BTreeMap<IpAddr, Option<Weights>>),
-    /// Whether this node is being drained. If so, others take its addresses over, as far as they can.
+    /// Whether this node is being drained. If so, others take its VIPs over, as far as they can.
     Drain(bool),
-    /// Whether this node was asked to have the addresses spread evenly. As long as any member asks for it, the elected member moves
-    /// them.
+    /// Whether this node was asked to have the VIPs spread evenly. As long as any member asks for it, the elected member moves them.
     Balance(bool),
-    /// A frame of another station arrived from the LAN. It matters only if [`super::Machine::listens`].
+    /// A frame of another host arrived from the LAN. It matters only if [`super::Machine::listens`].
     Overheard,
-    /// This member answered on the LAN for an address that it announces ([`Action::AskOwner`]).
+    /// This member answered on the LAN for a VIP that it announces ([`Action::AskOwner`]).
     OwnerAnswered(NodeName),
-    /// Whether the interface through which the members talk has its carrier. A machine begins with one.
+    /// Whether the interface for member traffic has its carrier. A machine begins with one.
     Plugged(bool),
-    /// The answer to [`Action::Call`] if no station is known, so that silence proves nothing.
+    /// The answer to [`Action::Call`] if no host is known, so that silence proves nothing.
     Nobody,
     /// The agent is about to stop and must say goodbye. No event follows.
     Stop,
@@ -141,7 +140,7 @@ impl Event {
         )
     }
 
-    /// Whether it proves that packets arrive at this node.
+    /// Whether the event proves that this node can receive packets.
     pub(super) fn is_heard(&self) -> bool {
         matches!(
             self,
@@ -161,20 +160,19 @@ pub enum Action {
     Send {
         /// The receivers, at least one.
         to: Vec<NodeName>,
-        /// What to say.
+        /// The message to send.
         message: Message,
     },
     /// Send an ICMP echo request to this node's transport address; an answer is [`Event::KernelAnswered`].
     KernelPing(NodeName),
-    /// Ask on the LAN who has this address, which this silent member announces. An answer of that member is an
-    /// [`Event::OwnerAnswered`].
+    /// Ask on the LAN who has this VIP, which this silent member announces. An answer of that member is an [`Event::OwnerAnswered`].
     AskOwner(NodeName, IpAddr),
-    /// Ask some stations on the LAN for an answer, which is an [`Event::Overheard`]. If there is nobody to ask, pass in
+    /// Ask some hosts on the LAN for an answer, which is an [`Event::Overheard`]. If there is nobody to ask, pass in
     /// [`Event::Nobody`].
     Call,
-    /// This node answers for the address from now on: announce it on the LAN.
+    /// This node answers for the VIP from now on: announce it on the LAN.
     Announce(IpAddr),
-    /// This node no longer answers for the address.
+    /// This node no longer answers for the VIP.
     Withdraw(IpAddr),
     /// The view of members or owners changed. At most once per step, and last.
     Changed,

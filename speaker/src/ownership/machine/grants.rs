@@ -1,4 +1,4 @@
-//! Rule 3: a node that was given addresses learns of it first, and is told again until it acknowledges.
+//! Rule 3: a node that was given VIPs learns of it first, and is told again until it acknowledges.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl Grants {
         self.0.values().map(|grant| grant.resend).min()
     }
 
-    /// Sends again what is due and still holds.
+    /// Resends the grants that are due and still valid.
     pub(super) fn resend(&mut self, view: &View, out: &mut Outbox) {
         self.0.retain(|seq, grant| {
             if grant.resend > view.now() {

@@ -1,4 +1,4 @@
-//! What a node sends regularly: heartbeats to its watchers, and probes to absent nodes (rule 10).
+//! Periodic messages: heartbeats to this node's watchers, and probes to absent nodes (rule 10).
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use crate::ownership::member::hash::Rng;
 use crate::ownership::member::table::Member;
 use crate::ownership::message::{Heartbeat, Message, NodeName, Status};
 
-/// The most absent nodes that a settled node probes in one heartbeat.
+/// The maximum number of absent nodes that a settled node probes per heartbeat.
 const MAX_PROBES_SETTLED: usize = 16;
 
-/// The same for an unsettled node.
+/// The maximum number of absent nodes that an unsettled node probes per heartbeat.
 const MAX_PROBES_UNSETTLED: usize = 256;
 
 /// An unsettled node probes all nodes within so many heartbeats: half the time after which it would settle alone.

@@ -14,7 +14,7 @@ use super::view::View;
 use crate::ownership::member::hash::Rng;
 use crate::ownership::message::{ClaimEntry, Heartbeat, Message, NodeName, State};
 
-/// The most parts that a transfer may have.
+/// The maximum number of parts that a transfer may have.
 const MAX_TRANSFER_PARTS: u16 = 4096;
 
 /// How many settled members a node asks for their table at a time. More than one, because one may be asleep.
@@ -39,7 +39,7 @@ struct Attempt {
     next_request: Duration,
     /// The digest of the claims from before the pause, if this node was settled then.
     old_digest: Option<u64>,
-    /// The nodes that had the same and know no more than this node.
+    /// The unsettled nodes that had the same claims digest before the pause.
     agree: BTreeSet<NodeName>,
     /// Incoming tables.
     transfers: BTreeMap<NodeName, Transfer>,
@@ -82,7 +82,7 @@ impl Join {
         self.was_member = true;
     }
 
-    /// Claims the addresses that the previous agent left in the kernel. If all agents restart at once, no other record of the owners
+    /// Claims the VIPs that the previous agent left in the kernel. If all agents restart at once, no other record of the owners
     /// exists.
     pub(super) fn inherit(&mut self, view: &View, addresses: BTreeSet<IpAddr>) {
         let claim = |addr| ClaimEntry {
@@ -94,7 +94,7 @@ impl Join {
         self.inherited.extend(addresses.into_iter().map(claim));
     }
 
-    /// Begins to wait. A settled node takes its claims out of the view.
+    /// Starts a new join attempt. A settled node takes its claims out of the view.
     pub(super) fn restart(&mut self, view: &mut View) {
         let mut attempt = Attempt::new(view.now(), true);
         if self.attempt.is_none() {
@@ -104,14 +104,14 @@ impl Join {
         self.attempt = Some(attempt);
     }
 
-    /// An unsettled node waits from the beginning, because it could not hear or be heard until now.
+    /// Restarts an unsettled node's join wait, because it could not send or receive until now.
     pub(super) fn wait_again(&mut self, now: Duration) {
         if let Some(attempt) = &mut self.attempt {
             *attempt = Attempt::new(now, true);
         }
     }
 
-    /// Time that this node slept does not count as time to listen. What others had may be taken by now.
+    /// Excludes a stall from the join wait, and drops the old claims digest, because VIPs may have moved meanwhile.
     pub(super) fn slept(&mut self, stall: Duration, now: Duration) {
         if let Some(attempt) = &mut self.attempt {
             attempt.old_digest = None;
@@ -120,14 +120,15 @@ impl Join {
         }
     }
 
-    /// Ends the wait. Returns the claims from before that count again.
+    /// Ends the join attempt. Returns the old and inherited claims to restore.
     pub(super) fn finish(&mut self) -> Vec<ClaimEntry> {
         self.attempt = None;
         self.old_claims.append(&mut self.inherited);
         std::mem::take(&mut self.old_claims)
     }
 
-    /// What a heartbeat says about claims. Those from before a pause count for nobody, but they may show that nobody took anything.
+    /// The claims digest for heartbeats. After a pause this is the digest of the old claims, which are not in force but can show that
+    /// no VIP moved.
     pub(super) fn claims_digest(&self, view: &View) -> u64 {
         let old = self.attempt.as_ref().and_then(|a| a.old_digest);
         old.unwrap_or_else(|| view.claims().digest())
@@ -164,7 +165,7 @@ impl Join {
         } else if heard * 2 > members.known() {
             timers.settle_majority
         } else if self.was_member && !attempt.after_pause {
-            // That covers the second after which the kernel repeats a lost ARP request.
+            // Covers the second after which the kernel retries a lost ARP request.
             timers.settle_majority + timers.suspect
         } else {
             timers.settle_alone

@@ -1,6 +1,6 @@
-//! Rule 30: after a power cut, the first nodes to start get all addresses. Each gives its surplus to those that start later.
+//! Rule 30: after a power cut, the first nodes to start get all VIPs. Each gives its surplus to those that start later.
 //!
-//! The owner makes these moves, and not the leader, because only the owner can see that an address has no flows.
+//! The owner makes these moves, and not the leader, because only the owner can see that a VIP has no flows.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::ownership::message::{NodeName, Status};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Latecomers {
-    /// The members that have not started since this node got its first address. `None` before that.
+    /// The members that have not started since this node got its first VIP. `None` before that.
     awaited: Option<BTreeSet<NodeName>>,
     /// The awaited members that have started, and have been available ever since.
     arrived: BTreeSet<NodeName>,
@@ -58,7 +58,7 @@ impl Latecomers {
         self.arrived.clear();
     }
 
-    /// Returns a function that chooses the latecomer to get an address of this node. It is valid until the loads change.
+    /// Returns a function that chooses the latecomer to get a VIP of this node. It is valid until the loads change.
     pub(super) fn takers<'a>(
         &'a self,
         view: &'a View,

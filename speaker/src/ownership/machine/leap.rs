@@ -1,7 +1,7 @@
 //! Rule 29, numbers that leap: incarnations, epochs and versions that no honest member can have reached. Pure.
 //!
 //! All three only grow, and each new one must exceed the last. If a number close to the maximum were accepted, it could have no
-//! successor. A node declared dead with such a number would stay dead, and an address claimed with it could never move.
+//! successor. A node declared dead with such a number would stay dead, and a VIP claimed with it could never move.
 //!
 //! These numbers start at a wall clock and grow by one, which gives a simple bound. A clock, right or wrong, yields at most
 //! [`MAX_WALL_CLOCK_MS`], and numbers that start there grow slower than time passes. Anything above [`bound`] is dropped, and the sender is
@@ -30,12 +30,12 @@ pub(super) fn bound(wall: u64) -> u64 {
     MAX_WALL_CLOCK_MS + clamp_wall(wall)
 }
 
-/// Which number leapt.
+/// The kind of counter that was out of range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leaper {
     /// The incarnation of this node.
     Incarnation(NodeName),
-    /// The epoch of a claim to this address.
+    /// The epoch of a claim to this VIP.
     Epoch(IpAddr),
     /// The version of this node's eligibility list.
     Eligibility(NodeName),
@@ -51,12 +51,12 @@ impl fmt::Display for Leaper {
     }
 }
 
-/// A number that was refused.
+/// A received counter that was rejected as out of range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leap {
     /// The sender.
     pub by: NodeName,
-    /// Which number it is.
+    /// The counter that was out of range.
     pub what: Leaper,
     /// The value that was sent.
     pub said: u64,

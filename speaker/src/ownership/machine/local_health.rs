@@ -13,7 +13,7 @@ use super::view::View;
 use crate::ownership::member::table::Member;
 use crate::ownership::message::{MAX_MULTIPLIER, Message, NodeName, State, Status};
 
-/// How slow this node is, and who knows.
+/// This node's local health multiplier, and which members have acknowledged it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LocalHealth {
     stalls: Stalls,
@@ -27,14 +27,14 @@ pub(super) struct LocalHealth {
 }
 
 impl LocalHealth {
-    /// The loop did not run for `stall`.
+    /// Records that the loop did not run for `stall`.
     pub(super) fn record(&mut self, view: &View, stall: Duration) {
         if stall > view.timers().late / 2 {
             self.stalls.record(view.timers(), stall, view.now());
         }
     }
 
-    /// Whether nobody can have taken an address of this node during such a stall.
+    /// Whether `stall` was too short for another node to have taken this node's VIPs.
     pub(super) fn covers(&self, view: &View, stall: Duration) -> bool {
         let granted = match view.is_settled() {
             true => self.confirmed.max(1),
@@ -82,13 +82,13 @@ impl LocalHealth {
         }
     }
 
-    /// When this node asks again.
+    /// When this node next asks members to acknowledge its multiplier.
     pub(super) fn due(&self) -> Option<Duration> {
         (!self.unconfirmed.is_empty()).then_some(self.next_request)
     }
 
-    /// A message from before this node woke to a restart. Only its multipliers are still valid. Without them, two nodes that
-    /// sleep by turns would never agree on theirs.
+    /// Handles a message that was queued during a pause that forced a restart. Only its multipliers are still valid. Without them, two
+    /// nodes that sleep by turns would never agree on theirs.
     pub(super) fn receive_stale(
         &mut self,
         view: &mut View,
@@ -117,7 +117,7 @@ impl LocalHealth {
         }
     }
 
-    /// A member speaks (again) and may not know this node's multiplier. The multiplier is not in effect until it does.
+    /// Suspends this node's multiplier until a new or returning member has acknowledged it.
     pub(super) fn member_revived(&mut self, view: &View, node: NodeName) {
         if view.asks().multiplier > 1 && self.unconfirmed.insert(node) {
             self.confirmed = 1;

@@ -1,6 +1,6 @@
 //! Merges what members say about themselves and about each other into the view.
 //!
-//! Merging is commutative. It answers only with what the sender provably lacks.
+//! Merging is commutative. Replies contain only state that the sender is provably missing.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::outbox::Outbox;
 use super::view::View;
 use crate::ownership::message::{Asks, Heartbeat, MemberEntry, Message, NodeName, Status};
 
-/// A message that names no incarnation proves only that its sender is alive.
+/// Handles a message without an incarnation, which proves only that its sender is alive.
 pub(super) fn sign_of_life(view: &mut View, out: &mut Outbox, from: &NodeName) {
     match view.members().is_alive(from) {
         true => view.heard_from(from),
@@ -34,7 +34,7 @@ pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
     out.send_status(view, to, you);
 }
 
-/// A message that names its sender's incarnation. `false` if that incarnation is over in this node's view.
+/// Records the sender's incarnation and state from a message. `false` if that incarnation is over in this node's view.
 pub(super) fn observe(
     view: &mut View,
     out: &mut Outbox,
@@ -88,7 +88,7 @@ pub(super) fn heartbeat(view: &mut View, out: &mut Outbox, from: &NodeName, h: H
     }
 }
 
-/// A member asks for this node's table. An unsettled node has none.
+/// Answers a member's request for this node's table. An unsettled node has none.
 pub(super) fn table_requested(view: &mut View, out: &mut Outbox, from: &NodeName) {
     if !view.is_settled() {
         out.introduce_to(from);
@@ -102,7 +102,7 @@ pub(super) fn table_requested(view: &mut View, out: &mut Outbox, from: &NodeName
     }
 }
 
-/// What `from` says about a third member.
+/// Merges the entry that `from` sent about a third member.
 pub(super) fn merge(view: &mut View, out: &mut Outbox, from: &NodeName, e: &MemberEntry) {
     let Some(m) = view.members().get(&e.node) else {
         return;
@@ -116,7 +116,8 @@ pub(super) fn merge(view: &mut View, out: &mut Outbox, from: &NodeName, e: &Memb
     }
     let (was, now) = (m.status, view.now());
     if e.status == Status::Dead && m.live() && has_just_rejoined(view, from) {
-        // First-hand knowledge beats rumour. What a node believed on its side of a partition is for the node concerned to refute.
+        // Direct knowledge overrides a rumour. The node concerned must itself refute a death notice from the other side of a
+        // partition.
         out.send_status(view, &e.node, (Status::Dead, e.incarnation));
         return;
     }
@@ -174,7 +175,7 @@ pub(super) fn refute(view: &mut View, out: &mut Outbox, incarnation: u64) {
     view.request_tick();
 }
 
-/// Changes what this node asks of the others.
+/// Updates and broadcasts this node's requests: timer multiplier, drain and rebalance.
 pub(super) fn ask(view: &mut View, out: &mut Outbox, new: Asks) {
     let old = view.asks();
     if old == new {
@@ -200,8 +201,8 @@ pub(super) fn say_goodbye(view: &View, out: &mut Outbox) {
     out.send_to_each(view.peers(), message);
 }
 
-/// It also counts for a member that is held already: the refusal of a port may be read before the goodbye that was sent before the
-/// port closed.
+/// Starts the hold that a goodbye requests, even if the member is already held: "port unreachable" may be read before the goodbye that
+/// preceded it.
 pub(super) fn goodbye(view: &mut View, from: &NodeName, incarnation: u64, hold_ms: u32) {
     let known = view.members().get(from).map(|m| (m.incarnation, m.status));
     if known.is_some_and(|known| known <= (incarnation, Status::Held)) {
@@ -209,8 +210,8 @@ pub(super) fn goodbye(view: &mut View, from: &NodeName, incarnation: u64, hold_m
     }
 }
 
-/// The node is alive but its agent is not: an implied goodbye. If the agent was heard a moment ago, the refusal may be older than
-/// that, so the machine waits for the next refusal.
+/// Treats a closed agent port as an implied goodbye. If the agent was heard a moment ago, the refusal may be older than that, so the
+/// machine waits for the next refusal.
 pub(super) fn port_closed(view: &mut View, out: &mut Outbox, node: &NodeName) {
     let Some(m) = view.members().get(node) else {
         return;
@@ -231,7 +232,7 @@ pub(super) fn begin_hold(view: &mut View, out: &mut Outbox, node: &NodeName, tim
     out.broadcast_member(view, node);
 }
 
-/// Keeps a member's addresses for it while its kernel answers.
+/// Keeps a member's VIPs for it while its kernel answers.
 fn hold(view: &mut View, node: &NodeName, incarnation: u64, hold_ms: u32) {
     let now = view.now();
     let longest = view.timers().hold.max(view.timers().down());

@@ -1,10 +1,10 @@
 //! The ownership protocol as one pure state machine: events and the time go in, actions come out.
 //!
-//! The machine decides which node announces an address. It holds no socket, no clock and no source of randomness except its seed,
-//! so the daemon drives it with the real network and the tests drive it with a virtual one. docs/design/protocol.md has the rules, and
+//! The machine decides which node announces a VIP. It holds no socket, no clock and no source of randomness except its seed, so the
+//! daemon drives it with the real network and the tests drive it with a virtual one. docs/design/protocol.md has the rules, and
 //! comments refer to them by number.
 //!
-//! Only a settled node claims, places or answers for an address:
+//! Only a settled node claims, places or answers for a VIP:
 //!
 //! ```text
 //!              ┌──── restart ─────┐
@@ -15,8 +15,8 @@
 //!              └──── restart: the queue has a death notice ────┘
 //! ```
 //!
-//! A settled node restarts after a long pause, and when it cannot receive or cannot send. That withdraws every address and begins a
-//! new incarnation. Within one incarnation, another member only moves to the right, so views merge in any order:
+//! A settled node restarts after a long pause, and when it cannot receive or cannot send. That withdraws every VIP and begins a new
+//! incarnation. Within one incarnation, another member only moves to the right, so views merge in any order:
 //!
 //! ```text
 //! unknown ──heard──> alive ──goodbye, closed port──> held ──hold ends, kernel silent──> dead

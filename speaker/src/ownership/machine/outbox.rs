@@ -1,5 +1,5 @@
-//! What leaves the machine: the actions of this step, and the news that the next tick sends. News is collected so that many
-//! changes fit into one datagram.
+//! The state machine's output: this step's actions, and the updates that the next tick sends. Updates are batched so that many fit
+//! into one datagram.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::ownership::message::{
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outbox {
     actions: Vec<Action>,
-    /// The number of the last message that has one.
+    /// The last sequence number used.
     seq: u64,
     news: News,
 }
@@ -23,9 +23,9 @@ pub(super) struct Outbox {
 struct News {
     /// Members whose change must be sent to everyone.
     notices: BTreeMap<NodeName, MemberEntry>,
-    /// Addresses whose claim must be sent to everyone.
+    /// VIPs whose claim must be sent to everyone.
     claims: BTreeSet<IpAddr>,
-    /// A better claim that somebody lacks.
+    /// For each member, the VIPs for which it is missing a better claim.
     corrections: BTreeMap<NodeName, BTreeSet<IpAddr>>,
     /// Nodes that must learn who this node is, what it claims and what it is eligible for.
     introductions: BTreeSet<NodeName>,
@@ -104,9 +104,9 @@ impl Outbox {
     }
 }
 
-/// News.
+/// Updates that are batched until the next flush.
 impl Outbox {
-    /// Everyone must learn this member's present status.
+    /// Queues a broadcast of this member's current status.
     pub(super) fn broadcast_member(&mut self, view: &View, node: &NodeName) {
         if let Some(entry) = view.members().entry(node, view.now()) {
             self.news.notices.insert(node.clone(), entry);
@@ -117,7 +117,7 @@ impl Outbox {
         self.news.claims.insert(addr);
     }
 
-    /// Everyone must learn this change of this node's list. If it is large or not the only one, they get the whole list.
+    /// Queues a broadcast of a change to this node's eligibility list. A large or second change sends the whole list instead.
     pub(super) fn broadcast_list_change(&mut self, change: EligibleChange) {
         let small = change.from > 0 && change.added.len() + change.removed.len() <= ELIGIBLE_PART;
         if small && self.news.list_change.is_none() && !self.news.whole_list {
@@ -132,7 +132,7 @@ impl Outbox {
         self.news.whole_list = true;
     }
 
-    /// This member stated a claim that has lost.
+    /// Queues the winning claim for a member that sent a losing one.
     pub(super) fn correct(&mut self, to: &NodeName, addr: IpAddr) {
         let addrs = self.news.corrections.entry(to.clone()).or_default();
         addrs.insert(addr);
@@ -142,7 +142,7 @@ impl Outbox {
         self.news.introductions.insert(node.clone());
     }
 
-    /// All known nodes, alive or not, must learn of a new incarnation.
+    /// Queues an introduction to all known nodes, alive or not, so that they learn of a new incarnation.
     pub(super) fn introduce_to_all(&mut self, view: &View) {
         let all = view.members().iter().map(|(n, _)| n);
         let others = all.filter(|n| *n != view.me());
@@ -153,7 +153,7 @@ impl Outbox {
         self.news = News::default();
     }
 
-    /// Sends what was collected.
+    /// Sends all batched updates.
     pub(super) fn flush(&mut self, view: &View) {
         let news = std::mem::take(&mut self.news);
         let whole_list = news.whole_list.then_some(view.me());
@@ -220,7 +220,7 @@ fn claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<C
     addrs.into_iter().filter_map(entry).collect()
 }
 
-/// An unsettled node states no claims.
+/// The claims to these VIPs, or none while this node is unsettled.
 fn settled_claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<ClaimEntry> {
     match view.is_settled() {
         true => claims(view, addrs),

@@ -1,6 +1,6 @@
-//! Rule 12: a node whose loop was late must not answer for an address that another node took meanwhile.
+//! Rule 12: a node whose loop was late must not answer for a VIP that another node took meanwhile.
 //!
-//! It has two sources of information:
+//! The node has two sources of information:
 //!
 //! - *Its granted time.* Others may take its addresses only after it was silent for `declare` times its multiplier. While a stall is
 //!   shorter than `late` times the multiplier that they all know (`local_health`), nobody can have taken anything.
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::ownership::timers::Timers;
 
-/// When the loop ran, and what the messages in its queue are worth.
+/// Tracks when the loop last ran, and whether its queued messages are stale.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pause {
     last_run: Option<Duration>,
@@ -27,12 +27,12 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    /// The loop runs now. Returns for how long it did not.
+    /// Records a run of the loop and returns the time since the previous run.
     pub(super) fn ran(&mut self, now: Duration) -> Duration {
         now.saturating_sub(self.last_run.replace(now).unwrap_or(now))
     }
 
-    /// A pause is over in which nobody can have taken anything.
+    /// Resumes after a pause that was too short for any VIP to fail over.
     pub(super) fn resume(&mut self, timers: &Timers, now: Duration) {
         self.reading = true;
         self.notice_until = now + timers.late;

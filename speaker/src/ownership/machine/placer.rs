@@ -1,7 +1,7 @@
-//! Rule 3: which addresses need a new claimant, when this node may place them, and on which node.
+//! Rule 3: which VIPs need a new claimant, when this node may place them, and on which node.
 //!
-//! The elected member also moves an address to a better node while its owner announces it (rule 19). Only one member does this, with its
-//! own view of the preferences: two views would move addresses back and forth.
+//! The elected member also moves a VIP to a better node while its owner announces it (rule 19). Only one member does this, with its
+//! own view of the preferences: two views would move VIPs back and forth.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,18 +21,18 @@ pub(super) struct Placer {
     suspended_until: Duration,
 }
 
-/// Where an address goes.
+/// The node chosen for a VIP.
 pub(super) struct Placement {
     pub(super) addr: IpAddr,
     pub(super) to: NodeName,
-    /// Its present owner could go on announcing it.
+    /// The current owner could keep announcing the VIP.
     pub(super) owned: bool,
 }
 
-/// Which nodes may take an address.
+/// Which nodes may take a VIP.
 enum Takers {
     All,
-    /// Those with a greater rank.
+    /// Only nodes with a higher rank.
     Above(Rank),
     None,
 }
@@ -56,7 +56,7 @@ impl Placer {
         self.orphans.keys()
     }
 
-    /// An address needs a new claimant, or a better one after `moves_after`. `fresh`: it was never claimed.
+    /// A VIP needs a new claimant, or a better one after `moves_after`. `fresh`: it was never claimed.
     pub(super) fn insert(&mut self, addr: IpAddr, fresh: bool, moves_after: Option<Duration>) {
         let orphan = self.orphans.entry(addr).or_insert(Orphan::new(fresh));
         orphan.set_moves_after(moves_after);
@@ -70,15 +70,15 @@ impl Placer {
         self.orphans.clear();
     }
 
-    /// This node slept for `stall` until `now`. The others had that time to place what it would place now, so it waits again.
+    /// Postpones all placements by `stall`, because other nodes may have placed the VIPs while this node was paused.
     pub(super) fn slept(&mut self, stall: Duration, now: Duration) {
         for orphan in self.orphans.values_mut() {
             orphan.postpone(stall, now);
         }
     }
 
-    /// Rule 22: a node without a carrier must not give its addresses to members that it cannot reach: if the switch
-    /// has failed, each would do so. Afterwards it waits until the others, too, may have their carriers back.
+    /// Rule 22: a node without a carrier must not give its VIPs to members that it cannot reach: if the switch has failed, each would
+    /// do so. Afterwards it waits until the others, too, may have their carriers back.
     pub(super) fn carrier_changed(&mut self, view: &View, has_carrier: bool) {
         if !has_carrier {
             self.suspended_until = Duration::MAX;
@@ -87,7 +87,8 @@ impl Placer {
         }
     }
 
-    /// Once it knows that it reaches no member, a node without a carrier can place only on itself, for its other LANs.
+    /// When placement resumes. A node without a carrier resumes once it knows that it reaches no member, because it can then place
+    /// VIPs only on itself, for its other LANs.
     fn resumes_at(&self, view: &View) -> Duration {
         let is_alone = || view.members().candidates().all(|(n, _)| n == view.me());
         match self.suspended_until {
@@ -96,7 +97,7 @@ impl Placer {
         }
     }
 
-    /// Records which nodes could take an address, if it is an orphan.
+    /// Records which nodes could take a VIP, if it is an orphan.
     pub(super) fn find_takers(&mut self, view: &View, preferences: &Preferences, addr: IpAddr) {
         if !self.contains(&addr) {
             return;
@@ -124,8 +125,8 @@ impl Placer {
         }
     }
 
-    /// All nodes may take an address that nobody announces, and otherwise those that are better than its claimant. If its claimant's
-    /// agent does not speak, it cannot hand the address over now.
+    /// All nodes may take a VIP that nobody announces, and otherwise those that are better than its claimant. If its claimant's agent
+    /// does not speak, it cannot hand the VIP over now.
     fn takers(&self, view: &View, preferences: &Preferences, addr: &IpAddr) -> Takers {
         if !self.orphans.get(addr).is_some_and(Orphan::is_owned) {
             return Takers::All;
@@ -138,7 +139,7 @@ impl Placer {
         }
     }
 
-    /// When this node places the next address.
+    /// When this node places the next VIP.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         if self.orphans.is_empty() || !view.is_settled() {
             return None;
@@ -148,7 +149,7 @@ impl Placer {
         first.min().map(|at| at.max(self.resumes_at(view)))
     }
 
-    /// At most `max` addresses that are due now, in the order in which to place them.
+    /// At most `max` VIPs that are due now, in the order in which to place them.
     pub(super) fn due_addresses(&self, view: &View, max: usize) -> Vec<IpAddr> {
         if self.orphans.is_empty() || view.now() < self.resumes_at(view) {
             return Vec::new();
@@ -158,7 +159,7 @@ impl Placer {
         let mut addrs: Vec<IpAddr> = self
             .orphans
             .iter()
-            // One that waits for its review may have an owner by now.
+            // A VIP that awaits review may have an owner by now.
             .filter(|(a, o)| is_due(o) && !view.is_dirty(a))
             .take(max)
             .map(|(a, _)| *a)
@@ -167,7 +168,7 @@ impl Placer {
         addrs
     }
 
-    /// Chooses the best nodes for an orphan, and among those the one with the fewest addresses. It is no orphan afterwards.
+    /// Chooses the best nodes for an orphan, and among those the one with the fewest VIPs. It is no orphan afterwards.
     pub(super) fn place(
         &mut self,
         view: &View,
@@ -192,8 +193,8 @@ impl Placer {
 fn outlook(view: &View) -> Outlook {
     let members = view.members();
     let rank = if view.is_partitioned() {
-        // Others may place an address, and this node would not hear of it, or they of what it does. It waits until it would see
-        // their frames.
+        // Placements by this node and by others may go unnoticed across the partition. Wait long enough to see the others' frames on
+        // the LAN.
         let first = members.iter().find(|(_, m)| m.live());
         LAST_RANK - u32::from(first.is_some_and(|(n, _)| n == view.me()))
     } else {

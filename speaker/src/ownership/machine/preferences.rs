@@ -1,6 +1,6 @@
-//! Rules 18 and 19: which nodes are better for an address than others.
+//! Rules 18 and 19: which nodes are better for a VIP than others.
 //!
-//! The weights come from `ranking`. An address is never silent because of them: the worst node announces it if no other node can.
+//! The weights come from `ranking`. A VIP is never silent because of them: the worst node announces it if no other node can.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,10 +10,10 @@ use super::event::{CORDONED_BIT, PINNED_BIT, READY_ENDPOINTS_BIT, UNSERVED_BIT, 
 use super::view::View;
 use crate::ownership::message::NodeName;
 
-/// How good a node is for an address. The greater rank is better.
+/// How good a node is for a VIP. The greater rank is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// Whether the node reaches the endpoints, has a ready one, and is not being drained. A difference here moves an address at once.
+    /// Whether the node reaches the endpoints, has a ready one, and is not being drained. A difference here moves a VIP at once.
     fitness: [bool; 3],
     weight: u32,
 }
@@ -35,12 +35,12 @@ impl Rank {
     }
 }
 
-/// The weights of the addresses that have any.
+/// The weights of the VIPs that have any.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Preferences(BTreeMap<IpAddr, Weights>);
 
 impl Preferences {
-    /// The weights of these addresses changed; `None`: the address has none.
+    /// The weights of these VIPs changed; `None`: the VIP has none.
     pub(super) fn update(&mut self, view: &mut View, changed: BTreeMap<IpAddr, Option<Weights>>) {
         for (addr, weights) in changed {
             match weights {
@@ -74,7 +74,7 @@ impl Preferences {
         weight.copied().unwrap_or(0)
     }
 
-    /// How long a better node must be available before this address moves to it. `None`: no node can be better than its claimant.
+    /// How long a better node must be available before this VIP moves to it. `None`: no node can be better than its claimant.
     pub(super) fn moves_after(&self, view: &View, addr: &IpAddr) -> Option<Duration> {
         let rank = self.rank_as_owner(view, &view.claims().claim(addr)?.node, addr);
         let weights = self.get(addr).into_iter().flat_map(|all| all.values());

@@ -41,7 +41,7 @@ pub struct Machine {
     addresses: Addresses,
     preferences: Preferences,
     latecomers: Latecomers,
-    /// Addresses without flows, which the next tick may give to latecomers.
+    /// VIPs without flows, which the next tick may give to latecomers.
     idle: Vec<IpAddr>,
     leaps: Leaps,
     false_deaths: u64,
@@ -237,7 +237,7 @@ impl Machine {
         }
         self.local_health.tick(view, out);
         out.flush(view);
-        // After the flush: a digest must not arrive before the news that explains it.
+        // After the flush: a digest must not arrive before the updates that it covers.
         self.send_heartbeat();
         self.view.ticked(work_is_left);
     }
@@ -265,7 +265,7 @@ impl Machine {
         view.claims_mut().forget_early(before);
         eligibility::repeat_to_absent(view, out);
         if !view.has_own_list() && now >= self.started + view.timers().hold {
-            // Others keep addresses for a node that never reports what it can announce, but only as long as a hold.
+            // Others keep VIPs for a node that never reports what it can announce, but only as long as a hold.
             eligibility::replace_own(view, out, &BTreeSet::new());
         }
     }
@@ -290,8 +290,8 @@ impl Machine {
         true
     }
 
-    /// Nobody can have taken anything during this pause, so this node reads its queue and continues. Nothing that others did not do
-    /// meanwhile is held against them.
+    /// Resumes after a pause too short for a failover. This node first reads its queue, and does not count other members' silence
+    /// during the pause.
     fn resume(&mut self, stall: Duration) {
         let (now, timers) = (self.view.now(), self.view.timers());
         self.pause.resume(timers, now);
@@ -303,7 +303,7 @@ impl Machine {
         self.view.request_tick();
     }
 
-    /// Nothing that this node believes can be trusted, least of all that it owns an address.
+    /// Withdraws all VIPs and starts a new, unsettled incarnation, because this node's view can no longer be trusted.
     fn restart(&mut self) {
         self.pause.restart();
         self.join.restart(&mut self.view);
@@ -322,7 +322,7 @@ impl Machine {
         Some(failed_until.map_or(at, |until| at.max(until)))
     }
 
-    /// Takes part from now on, and announces that to all.
+    /// Marks this node as settled, restores its old claims and notifies its peers.
     fn settle(&mut self) {
         let (view, out) = (&mut self.view, &mut self.out);
         view.settle();
@@ -434,8 +434,8 @@ impl Machine {
         }
     }
 
-    /// This node's status in another member's view. If that reports its present life as dead or held, or knows a later life that it
-    /// can't remember, it refutes (rule 8).
+    /// Handles this node's status in another member's view. Refutes the status (rule 8) if it reports the current incarnation as dead
+    /// or held, or names a later incarnation.
     fn receive_own_status(&mut self, from: &NodeName, status: Status, incarnation: u64) {
         let (now, silence) = (self.view.now(), self.view.timers().silence);
         if status == Status::Unknown
@@ -463,7 +463,7 @@ impl Machine {
         }
     }
 
-    /// Rule 14. Nobody can answer a node that nobody hears, so those that it took for dead may be alive.
+    /// Rule 14: restarts after a send failure. Members that seemed dead become unknown, because they had no message to answer.
     fn send_failed(&mut self) {
         if !self.view.is_settled() {
             return;
@@ -483,14 +483,14 @@ impl Machine {
     }
 }
 
-/// Rule 30: spreading addresses to members that have started late.
+/// Rule 30: spreading VIPs to members that have started late.
 impl Machine {
     /// The time since the last latecomer arrived. `None`: there is no latecomer.
     pub(crate) fn latecomers_available_for(&self) -> Option<Duration> {
         self.latecomers.available_for(&self.view)
     }
 
-    /// The addresses of this node that could move to a latecomer.
+    /// The VIPs of this node that could move to a latecomer.
     pub(crate) fn surplus(&self) -> impl Iterator<Item = IpAddr> {
         let taker = self.latecomers.takers(&self.view, &self.preferences);
         let own = self.view.claims().of(self.me()).copied();
@@ -511,24 +511,24 @@ impl Machine {
         self.is_settled() && self.pause.is_on_time(self.view.timers(), now)
     }
 
-    /// Whether this node answers for an address, unless it is paused.
+    /// Whether this node answers for a VIP, unless it is paused.
     pub fn announces(&self, addr: &IpAddr) -> bool {
         self.addresses.announces(addr)
     }
 
-    /// Whether this node gives an address up to a member that it does not hear. It does if no majority has confirmed that the address
-    /// is its own, and none is on its side now.
+    /// Whether this node gives a VIP up to a member that it does not hear. It does if no majority has confirmed that the VIP is its
+    /// own, and none is on its side now.
     pub fn yields(&self, addr: &IpAddr) -> bool {
         let own = self.owner(addr).filter(|c| c.node == *self.me());
         !self.live_majority() && own.is_some_and(|c| c.provisional)
     }
 
-    /// The best known claim to an address.
+    /// The best known claim to a VIP.
     pub fn owner(&self, addr: &IpAddr) -> Option<&Claim> {
         self.view.claims().claim(addr)
     }
 
-    /// The same, but only if the claimant is known to answer. A claim remains after its claimant died or lost the right to
+    /// The best known claim to a VIP, if the claimant is known to answer. A claim remains after its claimant died or lost the right to
     /// announce, until another node can take the address.
     pub fn announcer(&self, addr: &IpAddr) -> Option<&Claim> {
         self.owner(addr).filter(|c| match c.node == *self.me() {
@@ -537,24 +537,24 @@ impl Machine {
         })
     }
 
-    /// The addresses for which the answer of [`Machine::announcer`] may have changed since the last call. This does not include
-    /// that this node itself starts or stops, which [`Action::Announce`] and [`Action::Withdraw`] report.
+    /// The VIPs for which the answer of [`Machine::announcer`] may have changed since the last call. This does not include that this
+    /// node itself starts or stops, which [`Action::Announce`] and [`Action::Withdraw`] report.
     pub fn take_touched(&mut self) -> BTreeSet<IpAddr> {
         self.view.claims_mut().take_touched()
     }
 
-    /// All claims, by address.
+    /// All claims, by VIP.
     pub fn owners(&self) -> impl Iterator<Item = (&IpAddr, &Claim)> {
         self.view.claims().iter()
     }
 
-    /// The addresses that exist.
+    /// The VIPs that exist.
     #[cfg(test)]
     pub(crate) fn known_addresses(&self) -> impl Iterator<Item = &IpAddr> {
         self.view.claims().addresses()
     }
 
-    /// The preferences of an address, as they were last given.
+    /// The preferences of a VIP, as they were last given.
     pub fn weights(&self, addr: &IpAddr) -> Option<&Weights> {
         self.preferences.get(addr)
     }
@@ -566,7 +566,7 @@ impl Machine {
     }
 
     /// Whether this member takes part in this node's decisions: it speaks, or it said goodbye a short time ago and its kernel may
-    /// still answer for its addresses.
+    /// still answer for its VIPs.
     pub fn hears_from(&self, node: &NodeName) -> bool {
         let is_recent = |until| self.view.now() < until + self.view.timers().hold;
         let member = self.view.members().get(node);
@@ -594,7 +594,7 @@ impl Machine {
         self.view.members().live(node)
     }
 
-    /// The settled live member with the lowest name. It places addresses and may serve as the elected member for other work.
+    /// The settled live member with the lowest name. It places VIPs and may serve as the elected member for other work.
     pub fn placer(&self) -> Option<&NodeName> {
         self.view.placer()
     }
@@ -619,7 +619,7 @@ impl Machine {
         self.view.is_settled()
     }
 
-    /// Whether this node knows what it may announce, and has taken up the addresses that are its own.
+    /// Whether this node knows what it may announce, and has taken up the VIPs that are its own.
     pub(crate) fn has_started(&self) -> bool {
         self.is_settled() && self.view.has_own_list() && !self.view.needs_tick()
     }
@@ -629,7 +629,7 @@ impl Machine {
         self.view.asks().relief
     }
 
-    /// Whether this node asks for an even spread of the addresses.
+    /// Whether this node asks for an even spread of the VIPs.
     pub fn is_asking_for_balance(&self) -> bool {
         self.view.asks().balance
     }
@@ -649,7 +649,7 @@ impl Machine {
         self.send_check.failed_until(&self.view).is_some()
     }
 
-    /// Whether a frame from the LAN would be news: [`Event::Overheard`].
+    /// Whether nothing has arrived for a heartbeat interval, so that LAN frames should be reported as [`Event::Overheard`].
     pub fn listens(&self, now: Duration) -> bool {
         self.receive_check.silence(now) >= self.view.timers().heartbeat
     }
@@ -659,13 +659,13 @@ impl Machine {
         self.leaps.iter()
     }
 
-    /// How many deaths, of this node or of another, have turned out to be false. Each time, another node may have announced this node's
-    /// addresses without saying so, because a node that resets forgets whom it took for dead.
+    /// How many deaths, of this node or of another, have turned out to be false. Each time, another node may have announced this
+    /// node's VIPs without saying so, because a node that resets forgets whom it took for dead.
     pub(crate) fn refuted_deaths(&self) -> u64 {
         self.false_deaths + self.view.survivals()
     }
 
-    /// What happened to this node since its start.
+    /// This node's counts of failovers, moves and false deaths since startup.
     pub fn tally(&self) -> Tally {
         Tally {
             false_deaths: self.false_deaths,

@@ -1,10 +1,10 @@
 //! Rule 13: a node that cannot receive judges nobody and announces nothing.
 //!
 //! Its own packets may still arrive. So the others do not take it for dead, while it would take all of them for dead and claim their
-//! addresses. It gives up what it may announce, and the others take that over as in a planned move.
+//! VIPs. It gives up what it may announce, and the others take that over as in a planned move.
 //!
-//! Silence alone proves nothing: the others may have died. So before it comes to a conclusion, the node asks some station on the LAN
-//! for an answer ([`Action::Call`]).
+//! Silence alone proves nothing: the others may have died. So before it comes to a conclusion, the node asks some host on the LAN for
+//! an answer ([`Action::Call`]).
 //!
 //! A node that takes all others for dead keeps announcing, or a silent gateway would stop the last node. It still asks the LAN, and
 //! calls nobody dead without an answer, because that would silence a member that has come back (rule 14).
@@ -22,14 +22,14 @@ use super::outbox::Outbox;
 use super::view::View;
 use crate::ownership::message::Status;
 
-/// The time between two questions to the LAN while no heartbeats are expected, in heartbeats.
+/// The interval between LAN probes while no heartbeats are expected, in heartbeats.
 const CALL_INTERVAL_HEARTBEATS: u32 = 5;
 
 #[derive(Clone, Debug)]
 pub(super) struct ReceiveCheck {
-    /// When anything arrived last.
+    /// When the last packet arrived.
     last: Duration,
-    /// When this node first asked the LAN for an answer since then, and when last.
+    /// The times of the first and the latest LAN probe since the last packet arrived.
     probed: Option<(Duration, Duration)>,
     failure: Option<ReceiveFailure>,
 }
@@ -38,7 +38,7 @@ pub(super) struct ReceiveCheck {
 struct ReceiveFailure {
     /// When this node last told the others that it is eligible for nothing.
     told: Duration,
-    /// What it could announce otherwise, if that is known.
+    /// The VIPs that this node could announce without the failure, if known.
     eligible: Option<BTreeSet<IpAddr>>,
 }
 
@@ -66,13 +66,13 @@ impl ReceiveCheck {
         now.saturating_sub(self.last)
     }
 
-    /// Silence until now proves nothing.
+    /// Restarts the silence timer.
     pub(super) fn forgive(&mut self, now: Duration) {
         self.last = now;
         self.probed = None;
     }
 
-    /// The loop did not run for `stall`. What arrived meanwhile may not be read yet, so that time does not count.
+    /// Excludes `stall` from the silence timer, because packets that arrived meanwhile may still be unread.
     pub(super) fn slept(&mut self, stall: Duration) {
         self.last += stall;
         if let Some((first, last)) = &mut self.probed {
@@ -81,7 +81,7 @@ impl ReceiveCheck {
         }
     }
 
-    /// Something arrived from outside. Returns true if that ends a failure; this node is eligible again then.
+    /// Records a received packet. Returns true if it ends a receive failure, which restores this node's eligibility.
     pub(super) fn received(&mut self, view: &mut View, out: &mut Outbox) -> bool {
         self.forgive(view.now());
         let Some(failure) = self.failure.take() else {
@@ -95,7 +95,7 @@ impl ReceiveCheck {
         true
     }
 
-    /// During a failure, keeps news of what this node could announce for later. Returns all other events.
+    /// Defers eligibility events during a receive failure. Returns all other events.
     pub(super) fn defer(&mut self, event: Event) -> Option<Event> {
         let Some(failure) = &mut self.failure else {
             return Some(event);
@@ -111,7 +111,7 @@ impl ReceiveCheck {
         None
     }
 
-    /// When silence has to be looked into.
+    /// When the receive check must next run.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         let timers = view.timers();
         let every = timers.heartbeat;
@@ -157,7 +157,7 @@ impl ReceiveCheck {
         false
     }
 
-    /// This node is eligible for nothing until something arrives.
+    /// Records a receive failure. This node is eligible for no VIP until a packet arrives.
     pub(super) fn fail(&mut self, view: &mut View, out: &mut Outbox) {
         let list = view.own_list().filter(|_| view.has_own_list());
         self.failure = Some(ReceiveFailure {

@@ -1,8 +1,8 @@
-//! Rule 14: a node that cannot send stops announcing, because the others have taken its addresses.
+//! Rule 14: a node that cannot send stops announcing, because the others have taken its VIPs.
 //!
-//! It notices by hearing that it is dead, refuting that, and still hearing it. But who says so may be unable to receive. So the node asks
-//! the others, and their answers prove that they hear it. It takes part again when a member has sent it its table or counts on it, or when
-//! nobody has called it dead for a while.
+//! The node detects the failure when death notices continue after it has refuted them. Their sender may be unable to receive, so the
+//! node pings other members, whose replies prove that it can send. The node rejoins when a member sends it a table or names it as a
+//! watcher, or when the notices have stopped for a while.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) struct SendCheck {
     notices: Option<DeathNotices>,
 }
 
-/// What others say about this node's death after it has refuted it.
+/// Death notices about this node that arrive after it has refuted them.
 #[derive(Clone, Copy, Debug, Default)]
 struct DeathNotices {
     last: Duration,
@@ -31,7 +31,7 @@ struct DeathNotices {
 }
 
 impl SendCheck {
-    /// A member takes this node for dead, in a life that this node has ended since. Returns true at the moment when this proves that
+    /// Handles a death notice for an incarnation that this node has already ended. Returns true at the moment when this proves that
     /// the node cannot send.
     pub(super) fn called_dead(
         &mut self,
@@ -81,7 +81,7 @@ impl SendCheck {
         Some(notices.last + view.timers().silence)
     }
 
-    /// All members together call a dead node dead ten times a second, at random moments. Silence means that nobody does any more.
+    /// The death notices, unless they have stopped. Together, the members notify a dead node ten times a second, at random moments.
     fn recent(&self, view: &View) -> Option<DeathNotices> {
         let is_recent = |n: &DeathNotices| view.now() < n.last + view.timers().silence;
         self.notices.filter(is_recent)

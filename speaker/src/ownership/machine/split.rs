@@ -91,7 +91,7 @@ impl Splitter {
     }
 }
 
-/// The lists of these nodes. Equal lists have their entries in common.
+/// The eligibility lists of these nodes as message entries. Nodes with equal lists share entries.
 pub(super) fn eligible_entries<'a>(
     members: &Members,
     nodes: impl IntoIterator<Item = &'a NodeName>,

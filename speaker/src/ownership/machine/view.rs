@@ -1,4 +1,4 @@
-//! What this node believes about members and claims. Every change notes what has to be looked at again.
+//! This node's view of members and claims. Each change marks the state that needs another review.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -24,9 +24,9 @@ pub(super) struct View {
     clock: Clock,
     members: Members,
     claims: Claims,
-    /// This node was told what it may announce.
+    /// This node has received its own eligibility list.
     has_own_list: bool,
-    /// Addresses whose claim, claimant or eligibility changed.
+    /// VIPs whose claim, claimant or eligibility changed.
     dirty: BTreeSet<IpAddr>,
     /// Members that became alive.
     revived: Vec<NodeName>,
@@ -34,7 +34,7 @@ pub(super) struct View {
     survivals: u64,
     /// The set of speaking members changed, so the watchers must be chosen again.
     peers_changed: bool,
-    /// The set of nodes that could take an address changed.
+    /// The set of nodes that could take a VIP changed.
     candidates_changed: bool,
     /// Something must be decided or sent at the next tick, at once.
     urgent: bool,
@@ -131,7 +131,7 @@ impl View {
         self.myself().is_some_and(|m| m.settled)
     }
 
-    /// What this node asks of the others.
+    /// This node's requests: timer multiplier, drain and rebalance.
     pub(super) fn asks(&self) -> Asks {
         self.myself().map_or(Asks::default(), |m| m.asks)
     }
@@ -144,7 +144,7 @@ impl View {
         self.myself().map(|m| &m.eligible)
     }
 
-    /// Whether this node was told what it may announce. Until then its list is what others remember of it.
+    /// Whether this node has received its own eligibility list. Until then, it uses the list that others remember.
     pub(super) fn has_own_list(&self) -> bool {
         self.has_own_list
     }
@@ -185,7 +185,7 @@ impl View {
         self.changed = true;
     }
 
-    /// This node takes part from now on, so every address has to be reviewed.
+    /// Marks this node as settled, and every VIP for review.
     pub(super) fn settle(&mut self) {
         self.change_me(|m| m.settled = true);
         self.dirty.extend(self.claims.addresses().copied());
@@ -196,7 +196,7 @@ impl View {
 
 /// The members.
 impl View {
-    /// The other members whose agents speak.
+    /// The other members whose agents are running.
     pub(super) fn peers(&self) -> Vec<NodeName> {
         self.members.peers(&self.me)
     }
@@ -232,12 +232,12 @@ impl View {
         lost * 2 > self.live_others().count()
     }
 
-    /// Changes what only this node knows about a member: timers and suspicion.
+    /// Mutable access to a member's local-only state: timers and suspicion.
     pub(super) fn touch(&mut self, node: &NodeName) -> Option<&mut Member> {
         self.members.touch(node)
     }
 
-    /// The same for all of them.
+    /// Mutable access to every member's local-only state.
     pub(super) fn touch_all(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
         self.members.touch_all()
     }
@@ -283,7 +283,7 @@ impl View {
         self.change_member(&self.me.clone(), change);
     }
 
-    /// A message of this member arrived.
+    /// Records a message from this member.
     pub(super) fn heard_from(&mut self, node: &NodeName) {
         if let Some(m) = self.members.touch(node) {
             self.candidates_changed |= m.contact.is_lan_only();
@@ -292,7 +292,7 @@ impl View {
         }
     }
 
-    /// This member answered on the LAN, and its messages do not arrive. Returns true if that is new.
+    /// Records that a member answered on the LAN although its messages do not arrive. Returns true if that is new.
     pub(super) fn seen_on_lan(&mut self, node: &NodeName) -> bool {
         let Some(m) = self.members.touch(node) else {
             return false;
@@ -304,7 +304,7 @@ impl View {
         is_new
     }
 
-    /// Rule 26: these are all nodes that exist.
+    /// Rule 26: replaces the set of known nodes.
     pub(super) fn set_members(&mut self, all: &BTreeSet<NodeName>) {
         let names = self.members.iter().map(|(n, _)| n);
         let gone = names.filter(|n| **n != self.me && !all.contains(*n));
@@ -322,19 +322,19 @@ impl View {
         self.changed = true;
     }
 
-    /// A node whose list is unknown (it is restarting) counts as eligible for what it claims.
+    /// Whether `node` may announce the VIP. A restarting node, whose list is unknown, counts as eligible for its claims.
     pub(super) fn is_eligible(&self, node: &NodeName, addr: &IpAddr) -> bool {
         let member = self.members.get(node);
         member.is_some_and(|m| m.eligible.version() == 0 || m.eligible.contains(addr))
     }
 
-    /// Rule 2: a claimant keeps an address while it is live and eligible.
+    /// Rule 2: a claimant keeps a VIP while it is live and eligible.
     pub(super) fn can_keep(&self, node: &NodeName, addr: &IpAddr) -> bool {
         self.members.live(node) && self.is_eligible(node, addr)
     }
 
-    /// Changes a member's list. `change` returns the addresses whose eligibility changed, or `None` if the list stays as it is.
-    /// Returns whether the list was changed.
+    /// Changes a member's list. `change` returns the VIPs whose eligibility changed, or `None` if the list stays as it is. Returns
+    /// whether the list was changed.
     pub(super) fn change_list(
         &mut self,
         node: &NodeName,
@@ -358,12 +358,12 @@ impl View {
 
 /// The claims.
 impl View {
-    /// Changes the table of claims. The caller marks the addresses that need a review.
+    /// Changes the table of claims. The caller marks the VIPs that need a review.
     pub(super) fn claims_mut(&mut self) -> &mut Claims {
         &mut self.claims
     }
 
-    /// Whether this is exactly the best known claim to its address.
+    /// Whether this is exactly the best known claim to its VIP.
     pub(super) fn holds(&self, entry: &ClaimEntry) -> bool {
         self.claims.claim(&entry.addr) == Some(&Claim::from(entry))
     }
@@ -380,7 +380,7 @@ impl View {
     }
 }
 
-/// What has to be looked at again.
+/// Tracking of pending work.
 impl View {
     pub(super) fn mark_dirty(&mut self, addr: IpAddr) {
         self.dirty.insert(addr);
@@ -390,7 +390,7 @@ impl View {
         self.dirty.contains(addr)
     }
 
-    /// At most `max` addresses that need a review, and whether more are left.
+    /// At most `max` VIPs that need a review, and whether more are left.
     pub(super) fn take_dirty(&mut self, max: usize) -> (BTreeSet<IpAddr>, bool) {
         (portion(&mut self.dirty, max), !self.dirty.is_empty())
     }
@@ -420,7 +420,7 @@ impl View {
         self.urgent = true;
     }
 
-    /// A tick has dealt with all requests for one, unless it left work.
+    /// Clears the tick request, unless the tick left work undone.
     pub(super) fn ticked(&mut self, work_is_left: bool) {
         self.urgent = work_is_left;
     }
@@ -438,7 +438,7 @@ fn clamped(clock: Clock) -> Clock {
     }
 }
 
-/// What decisions about a member depend on.
+/// The fields of a member that decisions depend on.
 #[derive(PartialEq)]
 struct Summary {
     status: Status,
@@ -446,7 +446,7 @@ struct Summary {
     incarnation: u64,
     live: bool,
     candidate: bool,
-    /// For a drain, and for an even spread.
+    /// Whether the member requests a drain, and whether it requests a rebalance.
     requests: (bool, bool),
 }
 

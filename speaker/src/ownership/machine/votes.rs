@@ -1,8 +1,7 @@
 //! Rule 4: a claim to an orphan is provisional until more than half of the known nodes have agreed to it.
 //!
 //! The claimant announces at once and asks then. A confirmed claim wins over a provisional one, whatever their epochs. So when a
-//! partition heals, the addresses stay where the majority has them, and where no side had a majority, they return to the owner from
-//! before.
+//! partition heals, the VIPs stay where the majority has them, and where no side had a majority, they return to the owner from before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,9 +21,9 @@ const MAX_VOTE_BACKOFF: Duration = Duration::from_secs(5);
 /// Claims that this node wants to have confirmed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Votes {
-    /// Those that nobody was asked about yet.
+    /// The VIPs for which no vote has been requested yet.
     queued: BTreeSet<IpAddr>,
-    /// By the `seq` of their message.
+    /// The open vote requests, by message `seq`.
     open: BTreeMap<u64, VoteRequest>,
     /// No new vote is requested before this time. After a network break, the first nodes to meet must give the former owners time to
     /// return.
@@ -45,14 +44,14 @@ impl Votes {
         self.queued.insert(addr);
     }
 
-    /// The members changed, so requests that found no majority may find one now.
+    /// Requeues all open vote requests after a membership change, because they may now find a majority.
     pub(super) fn requeue_all(&mut self) {
         let open = std::mem::take(&mut self.open).into_values();
         let claims = open.flat_map(|request| request.claims);
         self.queued.extend(claims.map(|claim| claim.addr));
     }
 
-    /// A member holds the claims that this node asked about.
+    /// Records a member's vote for the claims in request `seq`.
     pub(super) fn acknowledged(&mut self, view: &mut View, by: &NodeName, seq: u64) {
         if let Some(request) = self.open.get_mut(&seq) {
             request.agreed.insert(by.clone());
@@ -60,7 +59,7 @@ impl Votes {
         }
     }
 
-    /// When this node asks (again).
+    /// When the next vote request is sent or resent.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         let queued = (!self.queued.is_empty()).then_some(self.suspended_until);
         let open = self.open.values().map(|request| request.resend);
@@ -150,8 +149,8 @@ impl Votes {
     }
 }
 
-/// Whether this node knows no other claims to these addresses. It agrees to one for an address that does not exist here: nodes may
-/// have different Services.
+/// Whether this node knows no other claims to these VIPs. It agrees to one for a VIP that does not exist here: nodes may have
+/// different Services.
 pub(super) fn agrees(view: &View, claims: &[ClaimEntry]) -> bool {
     let same = |c: &ClaimEntry| view.claims().get(&c.addr).is_none() || view.holds(c);
     view.is_settled() && claims.iter().all(same)

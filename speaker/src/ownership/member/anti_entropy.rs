@@ -8,7 +8,7 @@ use ferrolb_api::Backoff;
 pub(crate) struct AntiEntropy {
     /// The number of consecutive heartbeats whose digests differ from this node's.
     mismatches: u8,
-    /// Full transfers since the last time that both had the same.
+    /// Full transfers since the digests last matched.
     transfers: u32,
     next_transfer: Duration,
 }
@@ -31,7 +31,7 @@ impl AntiEntropy {
         is_due
     }
 
-    /// Whether to answer its request for the table now. It gets at most one per `gap`.
+    /// Whether to answer the member's table request now. The member gets at most one table per `gap`.
     pub(crate) fn grant_request(&mut self, now: Duration, gap: Duration) -> bool {
         let is_due = self.next_transfer <= now;
         if is_due {

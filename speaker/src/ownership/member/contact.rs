@@ -6,17 +6,17 @@ use crate::ownership::timers::Timers;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contact {
-    /// When its last message arrived, since this node's last restart.
+    /// When the member's last message arrived, since this node's last restart.
     last_heard: Option<Duration>,
-    /// It may have raised its multiplier while this node was paused.
+    /// The member may have raised its multiplier while this node was paused.
     multiplier_stale: bool,
-    /// It is alive only because others hear it or because it answers on the LAN: since then its messages have not arrived.
+    /// Since when the member's messages have been missing, although other members or LAN replies show that it is alive.
     unheard_since: Option<Duration>,
-    /// It has answered on the LAN, and none of its messages has arrived since.
+    /// The member has answered on the LAN, and none of its messages has arrived since.
     lan_only: bool,
-    /// Since when it has said that this node's messages do not arrive there, and when last.
+    /// When the member first and last reported that it misses this node's messages.
     loss_reports: Option<(Duration, Duration)>,
-    /// It is not notified again of its status in this node's view before this time.
+    /// The earliest time to notify the member again of its status in this node's view.
     next_notice: Duration,
 }
 
@@ -27,7 +27,7 @@ impl Contact {
         self.lan_only = false;
     }
 
-    /// Another member heard it.
+    /// Records indirect evidence that the member is alive.
     pub(crate) fn heard_indirectly(&mut self, now: Duration) {
         self.unheard_since.get_or_insert(now);
     }
@@ -42,7 +42,7 @@ impl Contact {
         self.loss_reports = None;
     }
 
-    /// This node restarts.
+    /// Forgets the last contact when this node restarts.
     pub(crate) fn forget(&mut self) {
         self.last_heard = None;
         self.multiplier_stale = true;
@@ -68,20 +68,21 @@ impl Contact {
         self.lan_only
     }
 
-    /// It says that this node's messages do not arrive there. Reports within `silence` of each other are about the same loss.
+    /// Records the member's report that it misses this node's messages. Reports within `silence` of each other are about the same
+    /// loss.
     pub(crate) fn reported_loss(&mut self, now: Duration, silence: Duration) {
         let ongoing = self.loss_reports.filter(|(_, last)| now < *last + silence);
         self.loss_reports = Some((ongoing.map_or(now, |(since, _)| since), now));
     }
 
-    /// Since when it has reported that, if it last did at `recently` or later.
+    /// Since when the member has missed this node's messages, if its last report is no older than `recently`.
     pub(crate) fn misses_me_since(&self, recently: Duration) -> Option<Duration> {
         let (since, last) = self.loss_reports?;
         (last >= recently).then_some(since)
     }
 
-    /// Whether its reports still count. A member that comes back sees this node on the LAN a moment before it hears it, and says so.
-    /// That must not count for long.
+    /// Whether the member's loss reports still apply. Brief reports expire quickly, because a returning member sees this node on the
+    /// LAN just before it receives its messages.
     pub(crate) fn misses_me(&self, timers: &Timers, now: Duration) -> bool {
         self.loss_reports.is_some_and(|(since, last)| {
             let lasted = last.saturating_sub(since) + timers.declare_unanswered;
@@ -89,7 +90,7 @@ impl Contact {
         })
     }
 
-    /// Whether to notify it of its status now. If so, it is not notified again for `gap`.
+    /// Whether to notify the member of its status now. Allows one notice per `gap`.
     pub(crate) fn may_notify(&mut self, now: Duration, gap: Duration) -> bool {
         let is_due = self.next_notice <= now;
         if is_due {

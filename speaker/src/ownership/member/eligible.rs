@@ -1,4 +1,4 @@
-//! Which addresses a node may announce, as reported by the node itself: a versioned set that is sent in parts or as a change.
+//! Which VIPs a node may announce, as reported by the node itself: a versioned set that is sent in parts or as a change.
 //!
 //! A newer version replaces an older one only as a whole. Parts wait in a staging area until all have arrived. If a datagram is
 //! lost, the old list stays and the digest reveals the difference.
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use super::hash;
 use crate::ownership::message::{ELIGIBLE_PART, Eligible, EligibleChange};
 
-/// The most parts of a list. A larger number is refused as invalid.
+/// The maximum number of parts of a list. A larger number is refused as invalid.
 const MAX_PARTS: u16 = 512;
 
 /// The eligibility of one node. Version 0 means that nothing is known.
@@ -59,7 +59,7 @@ impl EligibleSet {
         std::mem::take(self).addresses
     }
 
-    /// Replaces the list. Returns the addresses whose eligibility changed.
+    /// Replaces the list. Returns the VIPs whose eligibility changed.
     pub(crate) fn replace(&mut self, version: u64, addresses: BTreeSet<IpAddr>) -> Vec<IpAddr> {
         let changed = self
             .addresses
@@ -73,7 +73,7 @@ impl EligibleSet {
         changed
     }
 
-    /// Takes one part of `version`. The last part replaces the list. Returns the addresses whose eligibility changed.
+    /// Takes one part of `version`. The last part replaces the list. Returns the VIPs whose eligibility changed.
     pub(crate) fn receive(&mut self, version: u64, entry: &Eligible) -> Option<Vec<IpAddr>> {
         if version <= self.version
             || entry.parts == 0
@@ -108,13 +108,13 @@ impl EligibleSet {
         Some(self.replace(version, all))
     }
 
-    /// Applies another node's change if it starts from the current version. Returns the addresses whose eligibility changed.
+    /// Applies another node's change if it starts from the current version. Returns the VIPs whose eligibility changed.
     pub(crate) fn change(&mut self, change: &EligibleChange) -> Option<Vec<IpAddr>> {
         let follows = change.from == self.version && change.to > change.from;
         (follows && self.version > 0).then(|| self.set(change))
     }
 
-    /// Applies a change. Returns the addresses whose eligibility changed.
+    /// Applies a change. Returns the VIPs whose eligibility changed.
     pub(crate) fn set(&mut self, change: &EligibleChange) -> Vec<IpAddr> {
         let mut changed = Vec::new();
         for addr in &change.added {

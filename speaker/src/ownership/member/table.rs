@@ -29,14 +29,14 @@ pub(crate) struct Member {
     pub(crate) incarnation: u64,
     pub(crate) status: Status,
     pub(crate) settled: bool,
-    /// What it asks of the others. Within one incarnation it only grows.
+    /// The member's requests: timer multiplier, drain and rebalance. They only grow within an incarnation.
     pub(crate) asks: Asks,
     pub(crate) eligible: EligibleSet,
     /// While `Held`: when the hold ends.
     pub(crate) hold_until: Duration,
-    /// When its last hold ended or ends.
+    /// When the member's last hold ended or ends.
     pub(crate) held: Option<Duration>,
-    /// When it came back after this node had taken it for dead.
+    /// When the member returned after this node had considered it dead.
     pub(crate) rejoined: Option<Duration>,
     pub(crate) watch: Watch,
     pub(crate) contact: Contact,
@@ -61,22 +61,22 @@ impl Member {
         }
     }
 
-    /// It keeps its addresses: its agent is alive or briefly away.
+    /// Whether the member keeps its VIPs: its agent is alive or briefly away.
     pub(crate) fn live(&self) -> bool {
         matches!(self.status, Status::Alive | Status::Held)
     }
 
-    /// The same, and its messages arrive.
+    /// Whether the member is live and its messages arrive.
     pub(crate) fn speaks(&self) -> bool {
         self.live() && !self.contact.is_lan_only()
     }
 
-    /// It may be given addresses and may place them.
+    /// Whether the member may receive and place VIPs.
     pub(crate) fn candidate(&self) -> bool {
         self.status == Status::Alive && self.settled && !self.contact.is_lan_only()
     }
 
-    /// The multiplier by which its silence is judged.
+    /// The multiplier for this member's failure detection timers.
     pub(crate) fn multiplier(&self) -> u32 {
         let known = if self.contact.is_multiplier_stale() {
             MAX_MULTIPLIER
@@ -86,7 +86,7 @@ impl Member {
         u32::from(known.clamp(1, MAX_MULTIPLIER))
     }
 
-    /// The same, or its judge's own multiplier if that is larger: a slow node is often the one that did not listen.
+    /// The larger of the member's multiplier and the watcher's (`judge`): a slow watcher often misses heartbeats itself.
     pub(crate) fn multiplier_with(&self, judge: u8) -> u32 {
         self.multiplier().max(judge.into())
     }
@@ -95,7 +95,7 @@ impl Member {
         if self.status == Status::Unknown {
             return 0;
         }
-        // Only a member that speaks says what it asks.
+        // Only an alive member reports its requests.
         let asks = match self.status {
             Status::Alive => self.asks,
             _ => Asks::default(),
@@ -122,34 +122,34 @@ impl Member {
 pub struct MemberView {
     /// The node.
     pub node: NodeName,
-    /// Its status in this node's view.
+    /// The member's status in this node's view.
     pub status: Status,
-    /// Whether it is settled.
+    /// Whether the member knows the other nodes' claims.
     pub settled: bool,
-    /// What it asks of the others.
+    /// The member's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
-    /// Its incarnation.
+    /// The member's incarnation.
     pub incarnation: u64,
-    /// Its messages arrive, or are not expected. `false`: it is alive only because it answers on the LAN.
+    /// Whether the member's messages arrive, or are not expected. `false`: only LAN replies show that it is alive.
     pub speaks: bool,
-    /// It is alive, and since then its messages have not arrived.
+    /// Since when the member's messages have been missing although it is alive.
     pub unheard: Option<Duration>,
-    /// It is alive, and since then it says that this node's messages do not arrive there.
+    /// Since when the member, which is alive, has reported missing this node's messages.
     pub misses_me: Option<Duration>,
-    /// How many addresses it may announce.
+    /// How many VIPs the member may announce.
     pub eligible: usize,
-    /// When it was last heard directly, measured from the machine's origin of time.
+    /// When the member's last message arrived, on the state machine's clock.
     pub heard: Option<Duration>,
 }
 
-/// What the claims of a member are worth, in order.
+/// The precedence of a member's claims, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
-    /// It is dead or was never heard.
+    /// The member is dead or was never seen.
     Absent,
-    /// It is alive and not settled.
+    /// The member is alive but unsettled.
     Unsettled,
-    /// It announces what it claims.
+    /// The member announces the VIPs that it claims.
     Announcing,
 }
 
@@ -204,7 +204,7 @@ impl Members {
         self.map.get_mut(name)
     }
 
-    /// The same for all of them.
+    /// Mutable access to every member, for fields that no digest covers.
     pub(crate) fn touch_all(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
         self.map.iter_mut()
     }
@@ -225,7 +225,7 @@ impl Members {
         self.get(name).is_some_and(Member::live)
     }
 
-    /// Whether its agent is there.
+    /// Whether the member's agent is running.
     pub(crate) fn is_alive(&self, name: &NodeName) -> bool {
         self.get(name).is_some_and(|m| m.status == Status::Alive)
     }
@@ -234,7 +234,8 @@ impl Members {
         self.get(name).is_some_and(Member::speaks)
     }
 
-    /// What its claims are worth. A node that has just come back does not know what it claimed, so another claimant is better.
+    /// The precedence of a member's claims. A node that has just come back does not know what it claimed, so another claimant is
+    /// better.
     pub(crate) fn standing(&self, name: &NodeName) -> Standing {
         match self.get(name) {
             Some(m) if m.live() && (m.settled || m.status == Status::Held) => Standing::Announcing,
@@ -243,7 +244,7 @@ impl Members {
         }
     }
 
-    /// Names of those whose agents speak, without `me`.
+    /// The names of the alive members, excluding `me`.
     pub(crate) fn peers(&self, me: &NodeName) -> Vec<NodeName> {
         self.map
             .iter()
@@ -252,7 +253,7 @@ impl Members {
             .collect()
     }
 
-    /// Settled members whose agents speak, lowest name first.
+    /// Settled members whose agents are running, lowest name first.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = (&NodeName, &Member)> {
         self.map.iter().filter(|(_, m)| m.candidate())
     }
@@ -287,7 +288,7 @@ impl Members {
         better.nth(MAX_WATCHERS - 1).is_none()
     }
 
-    /// What I would report to others about it.
+    /// The entry that this node sends to others about a member.
     pub(crate) fn entry(&self, name: &NodeName, now: Duration) -> Option<MemberEntry> {
         let member = self.get(name)?;
         let left = match member.status {
@@ -304,7 +305,7 @@ impl Members {
         })
     }
 
-    /// `recently`: what a member said before counts no more.
+    /// A snapshot of each member. Loss reports older than `recently` are ignored.
     pub(crate) fn views(&self, recently: Duration) -> Vec<MemberView> {
         self.map
             .iter()

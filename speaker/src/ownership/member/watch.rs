@@ -9,32 +9,32 @@ use std::time::Duration;
 use crate::ownership::message::NodeName;
 use crate::ownership::timers::Timers;
 
-/// What to do about a silent member.
+/// The failure detector's next action for a silent member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Nothing before this time.
+    /// Do nothing until this time.
     Wait(Duration),
-    /// Ping it and ask others to.
+    /// Ping the member, and ask other members to ping it too.
     Suspect,
     /// Only the agent is late: its kernel still answers.
     Hold,
-    /// It is dead.
+    /// Declare the member dead.
     Declare,
 }
 
 /// The failure detector's state for one member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watch {
-    /// It sends heartbeats to this node, or should.
+    /// The member sends heartbeats to this node, or should.
     active: bool,
-    /// The watchers that its last heartbeat named.
+    /// The watchers named in the member's last heartbeat.
     watchers: Vec<NodeName>,
-    /// When it was last heard, or when this node began to watch it.
+    /// When the member last showed that it is alive, or when this node began to watch it.
     silent_from: Duration,
     suspicion: Option<Suspicion>,
-    /// It is not declared dead before this time.
+    /// The member is not declared dead before this time.
     spared_until: Duration,
-    /// The address for which it is asked on the LAN while it is suspected.
+    /// The VIP that is probed on the LAN while the member is suspected.
     lan_target: Option<IpAddr>,
     next_lan_probe: Duration,
     /// Used while the member is held or its heartbeat is overdue.
@@ -44,10 +44,10 @@ pub(crate) struct Watch {
 /// The helpers that were asked to ping a silent member.
 #[derive(Clone, Debug)]
 struct Suspicion {
-    /// Those that have not answered yet.
+    /// The helpers that have not answered yet.
     pending: Vec<NodeName>,
     asked: usize,
-    /// How many pinged it and heard nothing.
+    /// How many helpers pinged the member and got no reply.
     confirmations: usize,
     has_kernel_answered: bool,
 }
@@ -71,7 +71,7 @@ impl Watch {
         self.suspicion = None;
     }
 
-    /// Its heartbeat names these watchers.
+    /// Records the watchers named in the member's heartbeat.
     pub(crate) fn set_watchers(&mut self, watchers: Vec<NodeName>, includes_me: bool) {
         self.watchers = watchers;
         self.active = includes_me;
@@ -87,12 +87,12 @@ impl Watch {
         self.suspicion = None;
     }
 
-    /// The same, but a suspicion stays.
+    /// Restarts the silence timer without ending a suspicion.
     pub(crate) fn count_silence_from(&mut self, from: Duration) {
         self.silent_from = from;
     }
 
-    /// It is not declared dead before this time.
+    /// Prevents the member from being declared dead before `until`.
     pub(crate) fn spare(&mut self, until: Duration) {
         self.spared_until = until;
     }
@@ -175,13 +175,13 @@ impl Watch {
         self.is_suspected() && self.next_lan_probe <= now
     }
 
-    /// The address to ask for now. The next question is due at `next`.
+    /// Returns the VIP to probe now, and schedules the next LAN probe for `next`.
     pub(crate) fn probe_on_lan(&mut self, next: Duration) -> Option<IpAddr> {
         self.next_lan_probe = next;
         self.lan_target
     }
 
-    /// Its agent is away, so its kernel is watched from now on.
+    /// Starts pinging the member's kernel, because its agent is away.
     pub(crate) fn begin_hold(&mut self, now: Duration) {
         self.reset(now);
         self.next_kernel_ping = now;
@@ -191,7 +191,7 @@ impl Watch {
         self.active.then_some(self.next_kernel_ping)
     }
 
-    /// Whether to ping its kernel now. If so, the next ping is due after `every`.
+    /// Whether to ping the member's kernel now. If so, the next ping is due after `every`.
     pub(crate) fn ping_kernel(&mut self, now: Duration, every: Duration) -> bool {
         let is_due = self.kernel_ping_due().is_some_and(|at| at <= now);
         if is_due {

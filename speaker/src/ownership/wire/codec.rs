@@ -4,23 +4,23 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::ownership::message::{Asks, MAX_NAME, NodeName};
 
-/// The bit beside the multiplier.
+/// The drain flag, which shares an octet with the multiplier.
 const RELIEF: u8 = 0x80;
 const BALANCE: u8 = 0x40;
 
 /// Why bytes are not a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// It ends too early.
+    /// The message is truncated.
     #[error("the message is cut short")]
     Short,
-    /// Bytes follow its end.
+    /// The message has trailing bytes.
     #[error("bytes follow the end of the message")]
     Long,
-    /// It is of a kind that this release does not know.
+    /// The message kind is unknown to this release.
     #[error("this kind of message is unknown")]
     Kind,
-    /// It has a tag or index that this version does not know.
+    /// The message has a tag or index that is unknown to this release.
     #[error("{0} is unknown")]
     Unknown(&'static str),
     /// A list or number exceeds the limits of the protocol.
@@ -31,7 +31,7 @@ pub enum DecodeError {
 /// Why a message can't be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// It exceeds a limit of the protocol.
+    /// The message exceeds a protocol limit.
     #[error("{0} is out of bounds")]
     Bounds(&'static str),
 }
@@ -46,17 +46,17 @@ impl Writer {
         Self(Vec::with_capacity(octets))
     }
 
-    /// What was written so far.
+    /// The bytes written so far.
     pub fn as_slice(&self) -> &[u8] {
         &self.0
     }
 
-    /// What was written.
+    /// Returns the written bytes.
     pub fn finish(self) -> Vec<u8> {
         self.0
     }
 
-    /// These octets, without a length.
+    /// Appends raw octets, without a length prefix.
     pub fn bytes(&mut self, v: &[u8]) {
         self.0.extend_from_slice(v);
     }
@@ -137,12 +137,12 @@ impl<'a> Reader<'a> {
         Self(bytes)
     }
 
-    /// What was not taken yet.
+    /// The unread bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.0
     }
 
-    /// `n` octets.
+    /// Reads the next `n` octets.
     pub fn take(&mut self, n: usize) -> Result<&'a [u8], DecodeError> {
         let (head, tail) = self.0.split_at_checked(n).ok_or(DecodeError::Short)?;
         self.0 = tail;
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// 0 or 1.
+    /// Reads one octet, which must be 0 or 1.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
@@ -196,7 +196,7 @@ impl<'a> Reader<'a> {
         (0..count).map(|_| item(self)).collect()
     }
 
-    /// A name.
+    /// Reads a length-prefixed node name.
     pub fn name(&mut self) -> Result<NodeName, DecodeError> {
         let length = usize::from(self.u8()?);
         if length == 0 || length > MAX_NAME {
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
         Ok(NodeName::from(text))
     }
 
-    /// An address.
+    /// Reads a family tag and an IP address.
     pub fn address(&mut self) -> Result<IpAddr, DecodeError> {
         match self.u8()? {
             4 => Ok(Ipv4Addr::from(self.array::<4>()?).into()),
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// What a member asks of the others.
+    /// Reads the octet with a member's multiplier and its drain and rebalance flags.
     pub fn asks(&mut self) -> Result<Asks, DecodeError> {
         let octet = self.u8()?;
         Ok(Asks {

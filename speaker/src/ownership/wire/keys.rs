@@ -1,4 +1,4 @@
-//! The keys that count now. Usually there is one.
+//! The member keys that are currently accepted. Usually there is one.
 //!
 //! When the key is exchanged, the members get the new one at different times. Until the last one has it, the previous key counts too.
 //! Each member uses the new key towards those that are known to have it, and the key that they use themselves towards the others.
@@ -7,7 +7,7 @@ use super::key::Key;
 use super::seal::{Cipher, Header};
 use crate::ownership::message::NodeName;
 
-/// The most keys that count at one time.
+/// The maximum number of keys accepted at one time.
 const MAX_KEYS: usize = 4;
 
 /// Identifies a key without revealing it.
@@ -21,7 +21,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// One key.
+    /// Creates a key set with a single key.
     pub fn new(key: &Key) -> Self {
         Self {
             known: vec![(key.id(), Cipher::new(key))],
@@ -34,7 +34,7 @@ impl Keys {
         self.wanted
     }
 
-    /// Begins to exchange the key.
+    /// Starts a rotation to `key`.
     pub fn want(&mut self, key: &Key) {
         self.wanted = key.id();
         if !self.has(self.wanted) {
@@ -43,17 +43,17 @@ impl Keys {
         }
     }
 
-    /// All that count.
+    /// The IDs of all accepted keys.
     pub fn ids(&self) -> impl Iterator<Item = KeyId> {
         self.known.iter().map(|(id, _)| *id)
     }
 
-    /// Whether previous keys still count.
+    /// Whether a rotation is in progress, so that previous keys are still accepted.
     pub fn are_changing(&self) -> bool {
         self.known.len() > 1
     }
 
-    /// Ends the exchange: only the wanted key counts from now on.
+    /// Ends the rotation by dropping all keys but the wanted one.
     pub fn settle(&mut self) {
         let wanted = self.wanted;
         self.known.retain(|(id, _)| *id == wanted);
@@ -63,7 +63,8 @@ impl Keys {
         self.known.iter().any(|(known, _)| *known == id)
     }
 
-    /// The key for a member that accepts and uses these. A member of which nothing is known may have only the first one.
+    /// Chooses the key for a member from the keys that it `accepts` and `uses`. Defaults to the oldest key, which may be the only one
+    /// that the member has.
     pub fn choose(&self, accepts: Option<KeyId>, uses: Option<KeyId>) -> KeyId {
         let first = self.known.first().map_or(self.wanted, |(id, _)| *id);
         match accepts {

@@ -29,25 +29,25 @@ pub use crate::compat::LARGEST;
 const MAGIC: &[u8] = b"flb";
 const VERSION: u8 = 1;
 
-/// What a datagram is for.
+/// The type of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A message.
     Data,
-    /// "Prove that you are not a recording": see `session`.
+    /// A challenge that protects against replay; see `session`.
     Challenge,
 }
 
 /// The part of a datagram that is not secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What it is for.
+    /// The type of the datagram.
     pub kind: Kind,
     /// The sender's [`sender_id`].
     pub sender: u64,
-    /// The process of the sender.
+    /// The random ID of the sender's process.
     pub boot: u64,
-    /// The datagram of that process.
+    /// The datagram's sequence number within the sender's process.
     pub counter: u64,
 }
 

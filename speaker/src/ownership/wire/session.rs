@@ -1,4 +1,4 @@
-//! Rejects recordings: a datagram counts only once, and only if its sender has answered this process's challenge.
+//! Replay protection: a datagram is accepted only once, and only if its sender has answered this process's challenge.
 //!
 //! Each receiver sends each sender a random *token* in a challenge. Every message carries the token from its receiver. Within
 //! that token, a window over the sender's counter rejects repetitions. A datagram with another token or from another boot is
@@ -9,11 +9,11 @@
 //! that is later than the previous one. So challenges can't be replayed: an old token, put back in force, would cut the sender
 //! off.
 //!
-//! Every datagram causes at most one challenge, and of each boot only one that is later than all before it. So a flood of
-//! recordings cannot spend the challenge that the member itself needs: what it sends now is later than every recording.
+//! A datagram triggers at most one challenge, and only if it is the newest so far from its boot. A flood of replays therefore cannot
+//! use up the challenge that the member needs: its live datagrams are newer than every replay.
 //!
-//! While the key is exchanged (`keys`), a member says in a datagram of its own which key it wants. Only what passes the window counts, so
-//! a recording cannot lead a member back to an old key.
+//! During key rotation (`keys`), a member names the key that it wants in a separate datagram. That datagram must pass the replay
+//! window, so a replay cannot move a member back to an old key.
 //!
 //! Messages before the first challenge wait for it (the last [`MAX_PENDING_MESSAGES`] of them) and are sent after it. A start costs one round
 //! trip. Pure: the table holds known members only.
@@ -37,15 +37,15 @@ const MAX_REMEMBERED_BOOTS: usize = 16;
 /// A challenge must name one of our most recent datagrams.
 const CHALLENGE_WINDOW: u64 = 4096;
 
-/// In place of a message: the key that its sender wants. No message begins with this octet.
+/// The first octet of a notice that names the key its sender wants. No message begins with this octet.
 const KEY_NOTICE: u8 = 0xff;
 
-/// The result of a datagram.
+/// The result of opening a datagram.
 #[derive(Debug, Default)]
 pub struct Opened {
-    /// Its sender and its message, or the reason for rejecting it. `None` for an accepted challenge.
+    /// The datagram's sender and message, or the reason for rejecting it. `None` for an accepted challenge.
     pub message: Option<Result<(NodeName, Message), Rejected>>,
-    /// What to send to that member at once: a challenge, or the messages that waited for one.
+    /// Datagrams to send back at once: a challenge, or the messages that waited for one.
     pub replies: Option<(NodeName, Vec<Vec<u8>>)>,
 }
 
@@ -79,23 +79,23 @@ impl Window {
 struct Peer {
     /// The token from this member, for the messages that we send it.
     token: Option<u64>,
-    /// The key that it wants.
+    /// The key that the member wants to rotate to.
     wants: Option<KeyId>,
-    /// The key that it uses.
+    /// The key that the member currently uses.
     uses: Option<KeyId>,
-    /// The datagram of ours that its last challenge named.
+    /// The counter of our datagram that the member's last challenge named.
     proved: u64,
     pending: VecDeque<Vec<u8>>,
-    /// Its current boot and our token that it uses.
+    /// The member's current boot ID, our token that it uses, and the replay window.
     session: Option<(u64, u64, Window)>,
-    /// A token that we sent and that it has not used yet.
+    /// A token that we sent and the member has not used yet.
     offered: Option<u64>,
-    /// By boot, the last used one at the end: the latest datagram that caused a challenge.
+    /// For each boot ID, the highest counter that triggered a challenge. The most recently used boot is last.
     challenged: VecDeque<(u64, u64)>,
 }
 
 impl Peer {
-    /// Whether a datagram causes a challenge: none of its boot that is as late as this one did.
+    /// Whether a datagram triggers a challenge: its counter must exceed all that were challenged for its boot.
     fn deserves_challenge(&mut self, boot: u64, counter: u64) -> bool {
         let known = self.challenged.iter().position(|(b, _)| *b == boot);
         let before = known.and_then(|at| self.challenged.remove(at));
@@ -125,7 +125,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// `seed` is 32 random octets that were never used before.
+    /// Creates the session table. `seed` is 32 random octets that were never used before.
     pub fn new(me: NodeName, keys: Keys, seed: [u8; 32]) -> Self {
         let id = sender_id(&me);
         let mut sessions = Self {
@@ -156,17 +156,17 @@ impl Sessions {
             .collect();
     }
 
-    /// The keys that count now.
+    /// The keys that are currently accepted.
     pub fn keys(&self) -> &Keys {
         &self.keys
     }
 
-    /// Begins to exchange the key.
+    /// Starts a rotation to `key`.
     pub fn want(&mut self, key: &Key) {
         self.keys.want(key);
     }
 
-    /// Ends the exchange.
+    /// Ends the key rotation.
     pub fn settle(&mut self) {
         self.keys.settle();
     }
@@ -178,7 +178,7 @@ impl Sessions {
         behind.map(|(name, _)| name)
     }
 
-    /// What tells these members which key this one wants.
+    /// Datagrams that name this node's wanted key, for the members that do not use it yet.
     pub fn notices(&mut self) -> Vec<(NodeName, Vec<u8>)> {
         let mut notice = Writer::default();
         notice.u8(KEY_NOTICE);
@@ -277,7 +277,7 @@ impl Sessions {
         }
         let message = match decode(r.rest()) {
             Ok(message) => Ok((from, message)),
-            // From a newer release. Whoever needs an answer to it repeats it, or knows this release.
+            // The message kind is from a newer release. A sender that needs a reply either retries or knows this release.
             Err(DecodeError::Kind) => return Opened::default(),
             Err(_) => Err(Rejected::Malformed),
         };

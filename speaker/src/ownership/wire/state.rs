@@ -66,7 +66,6 @@ fn read_status(r: &mut Reader<'_>) -> Result<Status, DecodeError> {
     })
 }
 
-/// Appends a `State`.
 pub(super) fn encode_state(w: &mut Writer, s: &State) -> Result<(), EncodeError> {
     let names = Names::of(s)?;
     w.u64(s.incarnation);
@@ -139,7 +138,6 @@ pub(super) fn encode_state(w: &mut Writer, s: &State) -> Result<(), EncodeError>
     Ok(())
 }
 
-/// The `State` that comes next.
 pub(super) fn decode_state(r: &mut Reader<'_>) -> Result<State, DecodeError> {
     if r.rest().len() > STATE_BUDGET {
         return Err(DecodeError::Bounds("the length of a State"));

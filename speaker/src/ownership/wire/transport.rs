@@ -45,7 +45,7 @@ pub enum Heard {
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen for members on UDP {at}: {error}")]
 pub struct BindError {
-    /// Address and port.
+    /// The IP and port that could not be bound.
     pub at: SocketAddr,
     /// The kernel's error.
     pub error: io::Error,
@@ -67,7 +67,7 @@ impl Transport {
         let bound = || -> io::Result<UdpSocket> {
             let socket = std::net::UdpSocket::bind(at)?;
             socket.set_nonblocking(true)?;
-            // Without CAP_NET_ADMIN it ends at net.core.wmem_max.
+            // Without CAP_NET_ADMIN, the buffer is capped at net.core.wmem_max.
             setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER_BYTES)
                 .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER_BYTES))?;
             match at {
@@ -100,22 +100,22 @@ impl Transport {
         self.names = known().map(|(name, ip)| (ip, name)).collect();
     }
 
-    /// The keys that count now.
+    /// The keys that are currently accepted.
     pub fn keys(&self) -> &Keys {
         self.sessions.keys()
     }
 
-    /// Begins to exchange the key.
+    /// Starts a rotation to `key`.
     pub fn want(&mut self, key: &Key) {
         self.sessions.want(key);
     }
 
-    /// Ends the exchange: only the new key counts from now on.
+    /// Ends the key rotation, after which only the new key is accepted.
     pub fn settle(&mut self) {
         self.sessions.settle();
     }
 
-    /// Tells the members that do not use the new key yet that this one has it, and returns who they are.
+    /// Sends a key notice to the members that do not use the new key yet, and returns them.
     pub fn exchange(&mut self) -> BTreeSet<NodeName> {
         for (to, datagram) in self.sessions.notices() {
             self.put(&to, &datagram);
@@ -123,8 +123,7 @@ impl Transport {
         self.sessions.behind().cloned().collect()
     }
 
-    /// Sends a message now, or when the member has sent its challenge. What the network can't take is lost, like a packet on the
-    /// way.
+    /// Sends a message now, or once the member has sent its challenge. A failed send is treated as packet loss.
     pub fn send(&mut self, to: &NodeName, message: &Message) {
         if let Some(datagram) = self.sessions.seal(to, message) {
             self.put(to, &datagram);
@@ -215,7 +214,7 @@ impl Transport {
         Ok((length, from.ok_or(io::ErrorKind::InvalidData)?))
     }
 
-    /// One refusal from the error queue.
+    /// The next member for which the socket's error queue has a "port unreachable".
     fn refused(&self) -> Option<NodeName> {
         loop {
             match self
