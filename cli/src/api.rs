@@ -1,4 +1,4 @@
-//! The API server, for commands that ask it once.
+//! API server access for one-shot commands.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::error::Error;
 
-/// The limit for its first answer.
+/// The timeout for the API server's first response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The runtime of a command that is no daemon.
+/// A single-threaded runtime for one-shot commands.
 pub(crate) fn runtime() -> Result<Runtime, Error> {
     Builder::new_current_thread()
         .enable_all()
@@ -19,7 +19,7 @@ pub(crate) fn runtime() -> Result<Runtime, Error> {
         .map_err(Error::failed)
 }
 
-/// The error of a request that failed. `right`: what it needs, such as `list nodes`.
+/// The error for a failed API request. `right` is the RBAC permission that the request needs, such as `list nodes`.
 pub(crate) fn failed(connection: &Connection, error: &kube::Error, right: &str) -> Error {
     Error::ApiServer {
         server: connection.server.clone(),

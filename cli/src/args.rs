@@ -142,7 +142,7 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// The class of Services to serve.
+    /// The `loadBalancerClass` of the Services to serve.
     pub(crate) fn class(&self) -> Option<String> {
         self.lb_class.clone().filter(|class| !class.is_empty())
     }
@@ -378,7 +378,7 @@ fn metrics(text: &str) -> Result<SocketAddr, String> {
     port_of_kube_proxy(text, METRICS_PORT)
 }
 
-/// As kube-proxy reads it: nothing opens no port, and an address alone gets kube-proxy's port.
+/// Parses a bind address as kube-proxy does: an empty value opens no port, and a bare IP gets the default port.
 fn port_of_kube_proxy(text: &str, usual: u16) -> Result<SocketAddr, String> {
     match text {
         "" => Ok((Ipv4Addr::UNSPECIFIED, 0).into()),

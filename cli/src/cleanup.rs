@@ -1,4 +1,4 @@
-//! `ferrolb cleanup`: removes from this kernel what a node created there.
+//! `ferrolb cleanup`: removes the kernel state that an agent created on this host.
 
 use std::path::PathBuf;
 
@@ -85,7 +85,7 @@ async fn present(config: &LinuxConfig) -> Inventory {
     Ok(all)
 }
 
-/// Removes what kube-proxy does not take over. Returns a line about what stays, or the errors.
+/// Removes the kernel state that kube-proxy does not adopt. Returns a line about what stays, or the errors.
 async fn leave(config: LinuxConfig) -> Result<String, String> {
     let stay = "kube-ipvs0 and its virtual servers stay for kube-proxy in ipvs mode";
     match leave_to_kube_proxy(config).await {
@@ -97,7 +97,7 @@ async fn leave(config: LinuxConfig) -> Result<String, String> {
     }
 }
 
-/// Removes everything. Returns a line about the sysctls that stay, or the errors.
+/// Removes all of ferrolb's kernel state. Returns a line about the sysctls that stay, or the errors.
 async fn remove(config: &LinuxConfig) -> Result<String, String> {
     let had_settings = has_settings(&config.state_dir);
     let errors = cleanup(config.clone()).await;
@@ -130,7 +130,7 @@ fn report(before: Inventory, after: Inventory) -> Result<String, Error> {
     Ok(text)
 }
 
-/// Says which forwarding stays on, and why. Empty if none does.
+/// A message that names the forwarding sysctls that stay enabled, and why. Empty if there are none.
 fn exceptions(kept: &[(&str, Vec<String>)]) -> String {
     let Some(user) = kept.iter().flat_map(|(_, users)| users).next() else {
         return String::new();

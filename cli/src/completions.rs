@@ -13,7 +13,7 @@ pub(crate) struct CompletionArgs {
     pub(crate) shell: Shell,
 }
 
-/// Prints the script for a program with these arguments.
+/// Prints the shell completion script for `program`.
 pub(crate) fn main(shell: Shell, mut program: Command) -> Result<(), Error> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "ferrolb", &mut script);

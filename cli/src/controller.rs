@@ -114,7 +114,7 @@ pub(crate) fn main(args: &ControllerArgs) -> Result<(), Error> {
     ended
 }
 
-/// Turns true when the program is to stop.
+/// Returns a channel that becomes true on SIGTERM or SIGINT.
 fn stopping() -> Result<watch::Receiver<bool>, Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::failed)?;
@@ -160,7 +160,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             tokio::spawn(lease::poll(client.clone(), namespace.clone(), tell, slot()));
             let lease = KubeLease::new(client.clone(), &namespace, &lease_name(class.as_deref()));
             let lease = ReportingLease(lease, meter.problems().clone());
-            // Two processes on one host must not take each other for themselves.
+            // Two controllers on one host need distinct Lease identities.
             let me = format!("{host}_{:016x}", random::number());
             Some(Candidate::new(lease, me).lasting(Duration::from_secs(args.lease_duration)))
         }
@@ -215,7 +215,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                     term = candidate.elected() => Some(term),
                 };
                 let Some(term) = term else {
-                    // It may have taken the Lease without having read the answer.
+                    // The candidate may have acquired the Lease without having read the response.
                     candidate.resign().await;
                     return Ok(());
                 };
@@ -229,7 +229,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             writer: &writer,
             term: term.clone(),
         };
-        // It ends with the term, because the receiver does.
+        // This task ends with the leadership term, when the receiver is dropped.
         let (tell, unused) = watch::channel(Vec::new());
         let (client, namespace) = (&connection.client, &args.cluster.namespace);
         tokio::spawn(unused::follow(client.clone(), namespace.clone(), tell));
@@ -318,7 +318,7 @@ async fn unless_it_runs(
     }
 }
 
-/// Keeps, in the background, the key of the nodes.
+/// Starts a background task that maintains the Secret with the agents' key.
 fn make_key(args: &ControllerArgs, connection: &Connection, problems: ProblemSlot) {
     let client = connection.client.clone();
     let name = args.key_secret.clone();

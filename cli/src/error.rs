@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-/// The exit code of `explain` for a Service that it does not know. By it, `explain` also recognises what a node answers.
+/// The exit code of `explain` for an unknown Service. `explain` also uses it to interpret a node's response.
 pub(crate) const NO_SERVICE: u8 = 4;
 
 /// Why `ferrolb` ends with an error.
@@ -34,7 +34,7 @@ pub(crate) enum Error {
     /// A request to an API server failed, in a command that does not retry.
     #[error("{server}: {why}")]
     ApiServer { server: String, why: String },
-    /// `status --exit-code` found something.
+    /// `status --exit-code` found an unhealthy status.
     #[error("there are problems: the status shows them")]
     NotWell,
     /// `check` found something missing.
@@ -52,8 +52,8 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// 2 for a usage error, 3 for a status that is not well or a fault that was explained, 4 for a Service that does not exist, 1 for
-    /// everything else.
+    /// The exit code: 2 for a usage error, 3 for an unhealthy status, a failed check or an explained fault, 4 for an unknown Service,
+    /// and 1 otherwise.
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::NotWell | Self::Fault | Self::Lacking => 3,

@@ -1,9 +1,9 @@
-//! The name of the Lease by which controllers elect the one that writes.
+//! The name of the controllers' leader election Lease.
 
 const LEASE: &str = "ferrolb-controller";
 
-/// Controllers for different classes do not exclude each other. A class may have a prefix (`example.com/lan`), which the name of an
-/// object may not contain.
+/// The Lease name for a `loadBalancerClass`; each class elects its own leader. The class is sanitised, because a prefix
+/// (`example.com/lan`) is not valid in an object name.
 pub(crate) fn lease_name(class: Option<&str>) -> String {
     match class {
         None => LEASE.to_owned(),

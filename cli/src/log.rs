@@ -1,7 +1,7 @@
 //! The log on standard error.
 //!
-//! A thread of its own writes it. If nothing reads it (a stopped log collector, a full pipe), lines are lost and counted, but no part of
-//! the program waits.
+//! A dedicated thread writes the log. If the reader stalls (a stopped log collector, a full pipe), lines are dropped and counted, and
+//! no other thread blocks.
 
 mod levels;
 
@@ -19,9 +19,9 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use crate::headings::STATUS_HEADING;
 
-/// How many lines may wait.
+/// How many log lines may be queued before new ones are dropped.
 const MAX_QUEUED_LINES: usize = 4096;
-/// How long the end of the program waits for a reader.
+/// How long the process waits at exit for the log to be flushed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a daemon logs.
@@ -38,7 +38,7 @@ pub(crate) struct LogArgs {
     log_levels: Option<PathBuf>,
 }
 
-/// Starts logging. Keep the result until the end of the program: it waits for the last lines.
+/// Starts logging. Keep the returned guard until exit: dropping it flushes the log.
 pub(crate) fn init(args: &LogArgs) -> Log {
     let lines = LineWriter::start(io::stderr(), args.log_json);
     let log = Log(lines.to.clone());
@@ -69,11 +69,11 @@ pub(crate) fn complain(text: String) {
 
 enum Entry {
     Line(Vec<u8>),
-    /// Everything before it is written.
+    /// A flush marker, acknowledged once all earlier lines are written.
     End(Sender<()>),
 }
 
-/// Waits for the last lines when it is dropped.
+/// A guard that flushes the log when dropped.
 pub(crate) struct Log(SyncSender<Entry>);
 
 impl Drop for Log {
@@ -86,7 +86,7 @@ impl Drop for Log {
     }
 }
 
-/// Where the subscriber writes each line, with one call.
+/// The tracing subscriber's writer. Each `write` call queues one line.
 #[derive(Clone)]
 struct LineWriter {
     to: SyncSender<Entry>,

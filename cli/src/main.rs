@@ -73,7 +73,7 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // It may quote names that others have written.
+            // The error may quote untrusted names.
             log::complain(format!("ferrolb: {}", harmless(&error.to_string())));
             ExitCode::from(error.code())
         }

@@ -17,7 +17,7 @@ pub(crate) struct ManArgs {
     pub(crate) folder: PathBuf,
 }
 
-/// Writes the pages of a program with these arguments.
+/// Writes the man pages for `program`.
 pub(crate) fn main(args: &ManArgs, program: Command) -> Result<(), Error> {
     let failed = |e| Error::Failed(format!("{}: {e}", args.folder.display()));
     std::fs::create_dir_all(&args.folder).map_err(failed)?;

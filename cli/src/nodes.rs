@@ -1,4 +1,4 @@
-//! What the commands about nodes have in common.
+//! Helpers shared by the commands that act on nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ pub(crate) fn by_state(error: Error) -> Error {
     api::without_cluster(error, instead)
 }
 
-/// Checks that this is the folder of a node.
+/// Checks that `state` is an agent's state directory.
 pub(crate) fn check_state(state: &Path) -> Result<(), Error> {
     if state.join("lock").exists() {
         return Ok(());
@@ -49,7 +49,7 @@ pub(crate) async fn annotate(
     patched.map_err(|error| api::failed(connection, &error, &format!("patch node {node}")))
 }
 
-/// The Services that each node announces. `namespace`: that of the ServiceL2Status objects.
+/// The Services that each node announces, from the ServiceL2Status objects in `namespace`.
 pub(crate) async fn announced(
     connection: &Connection,
     namespace: &str,
@@ -57,7 +57,7 @@ pub(crate) async fn announced(
     by_node(connection, namespace, &l2_status_kind(), false, service_of).await
 }
 
-/// The Services that each node announces by BGP. Empty if ServiceBGPStatus is not defined or may not be listed.
+/// The Services that each node announces by BGP. Empty if the ServiceBGPStatus CRD is missing or RBAC forbids the list.
 pub(crate) async fn routed(
     connection: &Connection,
     namespace: &str,
@@ -65,7 +65,7 @@ pub(crate) async fn routed(
     by_node(connection, namespace, &bgp_status_kind(), true, service_of).await
 }
 
-/// The load-balancer addresses of all Services, by the name that their ServiceL2Status has.
+/// The load-balancer IPs of all Services, by ServiceL2Status name.
 pub(crate) async fn addresses_by_status(
     connection: &Connection,
 ) -> Result<BTreeMap<String, IpAddr>, Error> {
@@ -84,7 +84,7 @@ pub(crate) async fn addresses_by_status(
     Ok(addresses)
 }
 
-/// Those of [`addresses_by_status`] that each node announces.
+/// The VIPs that each node announces. `addresses` comes from [`addresses_by_status`].
 pub(crate) async fn announced_addresses(
     connection: &Connection,
     namespace: &str,
@@ -98,7 +98,7 @@ fn service_of(_name: &str, status: &L2Status) -> Option<String> {
     Some(status.service().to_string())
 }
 
-/// Groups status objects by their node. `subject` gets the name and the status of each, and says what it stands for.
+/// Groups status objects by node. `subject` maps an object's name and status to the value to collect.
 async fn by_node<T: Ord>(
     connection: &Connection,
     namespace: &str,
@@ -131,7 +131,7 @@ async fn by_node<T: Ord>(
     Ok(nodes)
 }
 
-/// Whether other nodes take over the addresses of this one.
+/// Whether the Node is cordoned or has the drain annotation.
 pub(crate) fn is_drained(node: &Node) -> bool {
     let annotations = node.metadata.annotations.iter().flatten();
     let mut drained = annotations.filter(|(key, _)| key.strip_prefix(OWN_PREFIX) == Some(DRAIN));

@@ -1,4 +1,4 @@
-//! The formats of the output for programs.
+//! Machine-readable output formats.
 
 use clap::ValueEnum;
 use ferrolb_api::quote::harmless;
@@ -20,10 +20,10 @@ pub(crate) enum Output {
     Yaml,
 }
 
-/// The shape of the output. It grows if a program that reads it would have to change.
+/// The version of the JSON and YAML schema. Raise it for a change that breaks consumers.
 const SCHEMA_VERSION: u32 = 1;
 
-/// The value as JSON or YAML, with the version of its shape; `None` in a format for people.
+/// Encodes the value as JSON or YAML, with `schemaVersion`. `None` for table formats.
 pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<String>, Error> {
     if matches!(output, Output::Table | Output::Wide) {
         return Ok(None);
@@ -40,7 +40,7 @@ pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<St
     Ok(Some(text))
 }
 
-/// People read these formats in a terminal too, and neither escapes the characters that change the direction of writing.
+/// Sanitises strings for the terminal, because neither JSON nor YAML escapes bidirectional control characters.
 fn defuse(value: &mut Value) {
     match value {
         Value::String(text) if !text.is_ascii() => *text = harmless(text).into_owned(),

@@ -1,7 +1,7 @@
-//! `ferrolb rebalance`: has the load-balancer addresses spread evenly over the nodes.
+//! `ferrolb rebalance`: spreads the load-balancer IPs evenly over the nodes.
 //!
-//! The command asks one node, which passes it on to the elected member. That one moves the addresses. The request ends by itself if
-//! this command is killed.
+//! The command sends its request to one node, which passes it to the elected member that moves the VIPs. The request expires if the
+//! command is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -22,7 +22,7 @@ use crate::args::seconds;
 use crate::error::{Error, print};
 use crate::{api, nodes, status};
 
-/// How often to look how far it is.
+/// How often to check the progress of a rebalance.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// If nothing moves for this long, nothing more can: the elected member looks for another move every ten seconds.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -74,10 +74,10 @@ pub(crate) struct RebalanceArgs {
     timeout: Duration,
 }
 
-/// How many addresses each node announces. Nodes that are gone or drained are left out.
+/// How many VIPs each node announces. Nodes that are gone or drained are left out.
 type Loads = BTreeMap<String, usize>;
 
-/// Shows the plan, and carries it out if that was asked for.
+/// Prints the rebalance plan, and runs it with `--yes`.
 pub(crate) fn rebalance(args: &RebalanceArgs) -> Result<(), Error> {
     match &args.state {
         Some(state) => here(args, state),
@@ -136,7 +136,7 @@ fn in_cluster(args: &RebalanceArgs) -> Result<(), Error> {
     })
 }
 
-/// `ask` has the addresses spread until a Unix time in seconds, or takes that back.
+/// Plans and runs a rebalance. `ask` requests rebalancing until a Unix time in seconds, or cancels it with `None`.
 fn run(
     args: &RebalanceArgs,
     mut loads: impl FnMut() -> Result<Loads, Error>,
@@ -194,12 +194,12 @@ fn wait(
     print(b"They are spread evenly now.\n")
 }
 
-/// What an even spread takes.
+/// The moves needed to spread the VIPs evenly.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
-    /// Each node with what it announces now, and with what it would announce.
+    /// Each node's name, current VIP count and target VIP count.
     nodes: Vec<(String, usize, usize)>,
-    /// How many addresses have to move.
+    /// How many VIPs have to move.
     moves: usize,
 }
 

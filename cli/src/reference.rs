@@ -1,4 +1,4 @@
-//! Generates docs/settings.md from the definitions and the command line, and checks that the file is that text.
+//! Generates docs/settings.md from the CRDs and the command line, and checks that the file is up to date.
 #![allow(clippy::unwrap_used)]
 
 use clap::{Arg, CommandFactory};
@@ -14,7 +14,7 @@ Every field of the objects that you write, and every option of the daemons. [Ann
 [Configure](configure.md) explains kube-proxy's settings. This page is generated from the program.
 ";
 
-/// A text as the cell of a table.
+/// Escapes text for a Markdown table cell.
 fn cell(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     words.join(" ").replace('|', "\\|")

@@ -1,5 +1,5 @@
-//! The way of replies from an announced address back to a client: asks the kernel of this machine, and says what to change.
-//! Whether connections are lost is for the proxy to judge.
+//! The return path from a VIP to a client: queries this host's routes and suggests fixes. The proxy decides whether connections are
+//! lost.
 //!
 //! With IPVS, a pod's reply is routed twice: first with the pod as its source, and again when it has the Service's address
 //! (`snat_reroute` in the kernel's `ipvs-sysctl.rst`). So a routing rule for that address decides where it leaves, and also satisfies
@@ -22,26 +22,26 @@ use ipnet::IpNet;
 use crate::steps::Mark;
 use cure::{MARK_MASK, ROUTER, marking, rules};
 
-/// The title of the step.
+/// The title of the return path check.
 pub(crate) const TITLE: &str = "replies leave where requests arrive";
 
-/// By what a routing rule can tell the replies from other packets.
+/// How a policy routing rule can match the replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Selector {
-    /// They are routed with the address as their source.
+    /// Replies are routed with the VIP as their source IP.
     Source,
-    /// The administrator can give them this mark.
+    /// The administrator can give replies this firewall mark.
     Mark(u32),
-    /// By nothing but the client: the marks may belong to another proxy.
+    /// Only by the client IP, because the marks may belong to another proxy.
     Destination,
 }
 
-/// What the kernel says about the replies from one address to one client.
+/// The kernel's routes for replies from one VIP to one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Lookup {
     address: IpAddr,
     client: IpAddr,
-    /// The client stands for all that are behind a router.
+    /// `client` is a placeholder for any client behind a router.
     is_anybody: bool,
     selector: Selector,
     /// The route of the reply.
@@ -50,20 +50,20 @@ struct Lookup {
     plain_route: Option<Route>,
 }
 
-/// The way back from an address.
+/// The result of checking a VIP's return path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplyPath {
     pub(crate) mark: Mark,
     /// Where replies go, and what follows from that.
     pub(crate) finding: String,
-    /// The commands that make them leave where requests arrive. `None`: they do.
+    /// Commands that route replies out of the ingress interface. `None` if there is no fix to suggest.
     pub(crate) cure: Option<String>,
-    /// `rp_filter` checks requests after their translation, and finds a route back by another LAN.
+    /// Strict `rp_filter` would check requests after DNAT, and find a return route through another LAN.
     pub(crate) fails_strict_rp_filter: bool,
 }
 
 impl ReplyPath {
-    /// The finding and the cure.
+    /// The finding, followed by the fix if there is one.
     pub(crate) fn says(&self) -> String {
         match &self.cure {
             Some(cure) => format!("{}. {cure}", self.finding),
@@ -83,7 +83,8 @@ pub(crate) fn subnet(host: &HostSnapshot, link: &Link, address: IpAddr) -> Optio
     subnets.find(|net| net.prefix_len() < net.max_prefix_len() && net.contains(&address))
 }
 
-/// The way back from an address whose requests arrive on these interfaces. Without a `client`, it is that to clients behind a router.
+/// Checks the return path of a VIP whose requests arrive on `arrivals`. Without a `client`, checks the path to clients behind a
+/// router.
 pub(crate) fn of(
     host: &HostSnapshot,
     address: IpAddr,
@@ -135,7 +136,7 @@ fn look_up(address: IpAddr, client: Option<IpAddr>, selector: Selector) -> io::R
     })
 }
 
-/// Pure.
+/// Compares the reply's route with the ingress interfaces, and suggests a fix if they differ. Pure.
 fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath {
     let address = lookup.address;
     let is_same_lan = |exit: &Link| {
@@ -247,7 +248,7 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
     ill(Mark::Warning, finding, commands)
 }
 
-/// The end of a route to the client by the interface of the requests.
+/// The next-hop part of an `ip route` command that reaches the client through the ingress interface.
 fn next_hop(host: &HostSnapshot, arrival: &Link, lookup: &Lookup) -> String {
     let name = &arrival.name;
     if !lookup.is_anybody && subnet(host, arrival, lookup.client).is_some() {

@@ -1,4 +1,4 @@
-//! A list of steps, each with what is known about it, as `explain` and `check` print it.
+//! Diagnostic steps and their results, as `explain` and `check` print them.
 
 use ferrolb_api::quote::harmless;
 use serde::{Deserialize, Serialize};
@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
 
-/// What is known about a step.
+/// The result of a diagnostic step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mark {
     Good,
     Fault,
-    /// Something is left to do, but it stops nothing.
+    /// Action is needed, but nothing is blocked.
     Warning,
-    /// An earlier step failed, or the one who was asked does not know.
+    /// An earlier step failed, or the information is unavailable.
     Unknown,
 }
 
-/// One step.
+/// One diagnostic step and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct CheckStep {
     pub(crate) title: &'static str,
@@ -26,7 +26,7 @@ pub(crate) struct CheckStep {
     pub(crate) says: String,
 }
 
-/// A step that is good, or has this mark and says why.
+/// A step with `mark` if `says` has a message, and a passing step otherwise.
 pub(crate) fn step(title: &'static str, mark: Mark, says: Option<String>) -> CheckStep {
     CheckStep {
         title,
@@ -81,7 +81,6 @@ fn sentences(text: &str) -> Vec<&str> {
     all
 }
 
-/// Prints the steps.
 pub(crate) fn show(steps: &[CheckStep], output: Output) -> Result<(), Error> {
     let text = encode(&serde_json::json!({"steps": steps}), output)?;
     print(text.unwrap_or_else(|| lines(steps)).as_bytes())

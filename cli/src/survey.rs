@@ -1,4 +1,5 @@
-//! What runs in a cluster that ferrolb replaces, needs or consists of. `ferrolb check` and `ferrolb migrate check` judge it.
+//! Surveys the cluster components that ferrolb replaces, needs or consists of. `ferrolb check` and `ferrolb migrate check` evaluate
+//! the result.
 
 mod distribution;
 mod external_ips;
@@ -27,7 +28,7 @@ use self::workload::STATIC_POD;
 use crate::api;
 use crate::error::Error;
 
-/// Asks the API server. It needs the rights of an administrator, and changes nothing.
+/// Surveys the cluster through the API server. Read-only, but needs an administrator's RBAC permissions.
 pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Result<Survey, Error> {
     let client = &connection.client;
     let failed = |right: String| move |error| api::failed(connection, &error, &right);
@@ -140,7 +141,7 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
     Ok(survey)
 }
 
-/// The objects of a kind in all namespaces. Typed ones would add their decoders to the program.
+/// An untyped API for a kind in all namespaces. Typed APIs would add their decoders to the binary.
 fn objects(client: &Client, group: &str, kind: &str) -> Api<DynamicObject> {
     let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
     Api::all_with(client.clone(), &resource)

@@ -1,4 +1,4 @@
-//! `ferrolb ui`: a page for the browser with the output of `ferrolb status`, and with moves of addresses as they happen.
+//! `ferrolb ui`: a web UI that shows the output of `ferrolb status`, and VIP moves as they happen.
 //!
 //! The page can do what the user who starts the command can do: read the status.
 

@@ -52,7 +52,7 @@ pub(crate) struct ValidateArgs {
     output: Output,
 }
 
-/// What was found.
+/// The result of validating the manifests.
 #[derive(Debug, Serialize)]
 struct Report {
     /// How many objects are read and valid, perhaps except for single fields.
@@ -133,7 +133,7 @@ fn report(batch: Batch) -> Report {
         (file.to_owned(), line.parse::<usize>().ok())
     });
     for problem in &mut problems {
-        // Nothing is in force yet that could stay so.
+        // Validation has no previous state to keep.
         if problem.consequence == Consequence::Kept {
             problem.consequence = Consequence::Nothing;
         }

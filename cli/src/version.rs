@@ -1,4 +1,4 @@
-//! `ferrolb version`: the version of this program, and those that run in a cluster.
+//! `ferrolb version`: the version of this binary, and the versions that run in a cluster.
 
 use std::collections::BTreeMap;
 

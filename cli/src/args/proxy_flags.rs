@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use self::ValueFormat::{Bool, Gates, List, Number, Text};
 
-/// Heading of these arguments.
+/// The `--help` heading for kube-proxy's flags.
 const HEADING: &str = "Instead of --config, with kube-proxy's names";
 
 /// How the value of a flag is written.
@@ -19,11 +19,11 @@ const HEADING: &str = "Instead of --config, with kube-proxy's names";
 enum ValueFormat {
     Text,
     Number,
-    /// Go's notation; without a value it is true.
+    /// A boolean in Go's notation. A flag without a value is true.
     Bool,
-    /// Separated by commas.
+    /// A comma-separated list.
     List,
-    /// `Name=true,Other=false`.
+    /// Feature gates: `Name=true,Other=false`.
     Gates,
 }
 
@@ -54,12 +54,12 @@ struct Table {
 static TABLE: LazyLock<Table> =
     LazyLock::new(|| serde_yaml::from_str(include_str!("proxy_flags.yaml")).unwrap_or_default());
 
-/// What kube-proxy takes as flags: name, field and value of each that is given. A file in `--config` replaces them.
+/// The name, config field and value of each kube-proxy flag that was given. A file in `--config` replaces them.
 #[derive(Debug, Clone)]
 pub(crate) struct ProxyFlags(Vec<(&'static str, &'static str, Value)>);
 
 impl ProxyFlags {
-    /// The given flags that a file in `--config` replaces. Those of the log stand beside a file in kube-proxy.
+    /// The given flags that a `--config` file overrides. As in kube-proxy, logging flags still apply.
     pub(crate) fn replaced(&self) -> Vec<String> {
         let flags = self.0.iter();
         let flags = flags.filter(|(_, field, _)| !field.starts_with("logging."));
@@ -77,7 +77,7 @@ impl ProxyFlags {
             "mode": "ipvs",
         });
         for (_, field, value) in &self.0 {
-            // Indexing adds what is missing.
+            // Indexing creates any missing JSON objects.
             *field
                 .split('.')
                 .fold(&mut all, |part, name| &mut part[name]) = value.clone();
@@ -137,7 +137,7 @@ fn argument(flag: &'static Flag) -> Arg {
     }
 }
 
-/// A flag that is given twice, as Go reads it: lists grow, and of anything else the last counts.
+/// Merges a repeated flag as Go does: lists are appended, and otherwise the last value wins.
 fn again(first: Value, second: Value) -> Value {
     match (first, second) {
         (Value::Array(first), Value::Array(second)) => [first, second].concat().into(),

@@ -9,8 +9,8 @@ use crate::error::Error;
 
 const OPTION: &str = "--static-pod";
 
-/// The pod as YAML. `words` are the arguments of this process. `credentials` is a folder, because its files may be created or replaced
-/// after the pod has started.
+/// The pod as YAML. `words` are the arguments of this process. `credentials` is a directory, because its files may be created or
+/// replaced after the pod has started.
 pub(super) fn manifest(
     config: &ControlPlaneConfig,
     credentials: Option<&Path>,

@@ -1,4 +1,5 @@
-//! With `--coexist`, the controller assigns no address while MetalLB's does. Two would give one address to different Services.
+//! With `--coexist`, the controller assigns no IPs while MetalLB's controller runs. Two controllers could give one IP to different
+//! Services.
 
 use std::time::Duration;
 

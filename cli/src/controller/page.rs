@@ -1,7 +1,7 @@
-//! The page of `ferrolb ui`, served by a controller.
+//! The web UI of `ferrolb ui`, served by a controller.
 //!
-//! Its port is on the loopback interface, so a user reaches it by `kubectl port-forward`, and finds its secret path by `kubectl logs`.
-//! The API server authenticates and authorises both, as it does for `ferrolb explain`.
+//! The UI listens on the loopback interface, so a user reaches it with `kubectl port-forward` and finds its secret path with `kubectl
+//! logs`. The API server authenticates and authorises both, as it does for `ferrolb explain`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -15,7 +15,7 @@ use crate::status::cluster::gather;
 use crate::status::page_json;
 use crate::ui::site::Site;
 
-/// Serves the page for ever. If another controller on this machine has the port, this one takes it when the other has ended.
+/// Serves the web UI forever. If another controller on this host has the port, waits until the port is free.
 pub(super) async fn show(site: std::sync::Arc<Site>, port: u16, api: Connection, scope: Scope) {
     let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let (_port, url) = bind(|| site.open(at), &format!("--ui-port {port}"), "page").await;

@@ -1,5 +1,5 @@
-//! `--pools`: pools that the controller creates, each with an L2Advertisement. A chart cannot, because Helm refuses an object whose
-//! definition is in the same release.
+//! `--pools`: pools that the controller creates, each with an L2Advertisement. The chart cannot create them, because Helm rejects an
+//! object whose CRD is in the same release.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(super) async fn apply(client: Client, namespace: String, pools: Pools, probl
             sync(&client, &namespace, "L2Advertisement", &advertisements).await
         };
         let error = match synced.await {
-            // Without the definitions, there is nothing to delete either.
+            // Without the CRDs, there is nothing to delete either.
             Err(kube::Error::Api(status)) if status.code == 404 && addresses.is_empty() => return,
             Err(error) => error,
             Ok(_) => return,

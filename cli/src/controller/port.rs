@@ -14,8 +14,8 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) const UNREADY: &str = "the Lease of the controllers could not be read yet: see the log";
 
-/// Answers for ever. `ready`: this controller writes, or could take over; `None`: it always could. If another controller on this machine
-/// has the port, that one answers health checks, and this one when the other has ended.
+/// Serves health checks and metrics forever. `ready` is whether this controller leads or could take over; `None` means always ready.
+/// If another controller on this host has the port, that controller answers until it exits.
 pub(super) async fn show(at: SocketAddr, registry: Registry, ready: Option<Arc<AtomicBool>>) {
     let registry = Arc::new(registry);
     let answer = move |method: &Method, path: &str| {

@@ -1,4 +1,4 @@
-//! The connections that still pass a drained node, because the new owners of its addresses hand them back.
+//! The connections that still pass through a drained node, because the new owners of its VIPs hand them back.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use ferrolb_proxy::internal::HAND_BACK_NOTE;
 use crate::error::{Error, print};
 use crate::explain::run_on_node;
 
-/// The limit for asking the agent of a cluster.
+/// The timeout for querying an agent through pod exec.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two counts with `--wait`.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Which lines the log has: those that `FERROLB_LOG` asks for, or a file that may change while the program runs.
+//! Log levels, from `FERROLB_LOG` or from a file that may change at run time.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,15 +7,15 @@ use ferrolb_api::state_file::read_named;
 use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
 
-/// The client library logs every attempt; the sources and writers log each problem once, with a remedy. The netlink library warns of
-/// a full socket, which its users make up for.
+/// Silences noisy libraries. kube logs every attempt, whereas our sources and writers log each problem once, with a fix. The netlink
+/// library warns of a full socket, from which its callers recover.
 const LIBRARY_LEVELS: &str = "kube_client=off,kube_runtime=error,netlink_proto::framed=error";
-/// How often the file is read.
+/// How often the log level file is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// Its limit, in bytes.
+/// The size limit of the log level file.
 const MAX_FILE_BYTES: u64 = 4096;
 
-/// The levels without a file.
+/// The log levels that apply without a file: `FERROLB_LOG`, or `info`.
 pub(super) fn usual() -> EnvFilter {
     let asked = std::env::var("FERROLB_LOG").ok();
     let asked =
@@ -53,7 +53,7 @@ pub(super) fn follow(file: PathBuf, set: impl Fn(EnvFilter) + Send + 'static) {
     });
 }
 
-/// A file that does not exist is empty.
+/// Reads the log level file. A missing file counts as empty.
 fn read(file: &Path) -> Result<String, String> {
     match file.exists() {
         true => read_named(file, MAX_FILE_BYTES).map_err(|error| error.to_string()),
@@ -61,7 +61,8 @@ fn read(file: &Path) -> Result<String, String> {
     }
 }
 
-/// What it does not name logs as usual. The library would take a misspelt level for the name of a part, and log nothing else.
+/// Parses the log level file; targets that it omits log at `info`. Levels are validated here, because tracing would treat a misspelt
+/// level as a target name and log nothing else.
 fn parse(text: &str) -> Result<EnvFilter, String> {
     let text = text.trim();
     if text.is_empty() {

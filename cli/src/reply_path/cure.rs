@@ -6,13 +6,13 @@ use ferrolb_host::Link;
 use ferrolb_host::route::Route;
 use ipnet::IpNet;
 
-/// Stands for the router's address. The gateways in this machine's routes do not tell it: they may be other nodes.
+/// A placeholder for the router's IP. This host's gateways do not reveal it, because they may be other nodes.
 pub(super) const ROUTER: &str = "ROUTER";
 
-/// The number of the routing table in a cure is this plus the index of the interface, so that each interface has its own.
+/// The base number of the suggested routing tables. The interface index is added, so that each interface has its own table.
 const FIRST_TABLE: u32 = 7000;
 
-/// The bits of the marks that a cure uses. Calico, Cilium and kube-proxy use higher ones.
+/// The firewall mark bits that the suggested commands use. Calico, Cilium and kube-proxy use higher ones.
 pub(super) const MARK_MASK: u32 = 0xff;
 
 /// The mark of replies to requests that arrived on an interface. It is never 0.

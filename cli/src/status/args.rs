@@ -87,11 +87,11 @@ pub(crate) struct Target {
     pub(crate) lb_class: Option<String>,
 }
 
-/// Which of the load balancers in a cluster is meant.
+/// Selects one of the load balancers in a cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Scope {
     pub(crate) pool_namespace: String,
-    /// `None`: the one for Services without a class.
+    /// The `loadBalancerClass`. `None` selects the load balancer for Services without a class.
     pub(crate) lb_class: Option<String>,
 }
 

@@ -19,14 +19,14 @@ use self::args::{StatusArgs, Target};
 use crate::error::{Error, print};
 use crate::output::{Output, encode};
 
-/// The limit on an answer, in bytes.
+/// The size limit of an agent's status response.
 const MAX_STATUS_BYTES: u64 = 256 << 20;
 
-/// How long an agent may take to count.
+/// How long an agent may take to count its kept connections.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
 const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time between two looks with `--watch`.
+/// The refresh interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Clears a terminal (ECMA-48: cursor home, erase display).
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -62,7 +62,7 @@ fn watch(args: &StatusArgs, mut shown: String) -> Result<(), Error> {
     }
 }
 
-/// The status as text, and whether all is well.
+/// Fetches and renders the status. Also returns whether it is healthy.
 fn look(args: &StatusArgs) -> Result<(String, bool), Error> {
     let is_shown = |s: &ServiceStatus| {
         let namespace = args.namespace.as_deref();
@@ -139,13 +139,13 @@ pub(crate) fn kept_connections(socket: &Path) -> Result<usize, Error> {
     ))
 }
 
-/// Whether the question is about a cluster: somebody says so, or no node runs here and `$KUBECONFIG` is set.
+/// Whether to query a cluster: the user selected one, or no agent runs here and `$KUBECONFIG` is set.
 pub(crate) fn asks_cluster(args: &Target) -> bool {
     let named = std::env::var_os("KUBECONFIG").is_some();
     args.names_cluster() || named && args.has_usual_socket() && !args.socket.exists()
 }
 
-/// `table` gets whether there is room for all columns.
+/// Renders a status in the chosen format. The flag passed to `table` selects wide output.
 fn show<S: Serialize>(
     status: &S,
     output: Output,
@@ -155,9 +155,9 @@ fn show<S: Serialize>(
     Ok(encoded.unwrap_or_else(|| table(status, output == Output::Wide)))
 }
 
-/// An answer as a whole.
+/// Reads the agent's whole response.
 fn read(stream: UnixStream) -> std::io::Result<String> {
-    // The node gives up first.
+    // Wait longer than the agent's own timeout.
     stream.set_read_timeout(Some(STATUS_TIMEOUT + Duration::from_secs(1)))?;
     let mut text = String::new();
     stream.take(MAX_STATUS_BYTES).read_to_string(&mut text)?;

@@ -1,5 +1,4 @@
-//! The tables of `ferrolb status`, in kubectl's style. Names and messages may come from anybody who may write an object, so everything
-//! is made harmless for the terminal.
+//! The tables of `ferrolb status`, in kubectl's style. Names and messages are untrusted, so all text is sanitised for the terminal.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -11,10 +10,10 @@ use ferrolb_node::internal::status::{
     PoolUsage, ServiceHealth, ServiceStatus, grouped,
 };
 
-/// The most Services for which a sentence is printed.
+/// The maximum number of Services for which a sentence is printed.
 const MAX_REASON_LINES: usize = 50;
 
-/// The output of `status` for people. `wide`: with all columns of the Services.
+/// Renders a node's status as tables. `wide` shows all Service columns.
 pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
     let (node, version) = (&status.node, &status.version);
     let settled = if status.settled {
@@ -98,7 +97,7 @@ fn node_tables(text: &mut String, status: &NodeStatus, health: &Health, wide: bo
     section(text, title, unanswered, MAX_REASON_LINES);
 }
 
-/// The same output for a whole cluster.
+/// Renders a cluster's status as tables. `wide` shows all Service columns.
 pub(crate) fn render_cluster(status: &ClusterStatus, wide: bool) -> String {
     let head = format!("Cluster {} (ferrolb {})", status.server, status.version);
     let mut text = format!("{}\n\n", harmless(&head));
@@ -221,7 +220,7 @@ const WIDE_COLUMNS: [&str; 11] = [
     "REASON",
 ];
 
-/// What fits into 80 columns.
+/// A Service's row in the default table, which fits 80 columns.
 fn brief((s, health): (&ServiceStatus, &ServiceHealth)) -> Vec<String> {
     vec![
         s.key.to_string(),
@@ -253,7 +252,7 @@ fn announcers(s: &ServiceStatus) -> String {
     list(all.map(|node| node.unwrap_or("<none>").to_owned()))
 }
 
-/// The sentences below the tables.
+/// Appends the degraded Services, problems and notes below the tables.
 fn findings(text: &mut String, health: &Health, notes: &[String]) {
     let services = health.degraded.iter().chain(&health.foreign).cloned();
     let title = "Services that are not fully served";

@@ -1,4 +1,4 @@
-//! What made the cluster, and how it is kept from starting kube-proxy again. Pure.
+//! Detects the Kubernetes distribution, and how to keep it from restarting kube-proxy. Pure.
 
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -10,21 +10,21 @@ const DISABLE_ADDON: &str = "kubectl -n kube-system get configmap kubeadm-config
 /// The installer of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Distribution {
-    /// Its upgrades apply kube-proxy's DaemonSet.
+    /// kubeadm, whose upgrades reapply kube-proxy's DaemonSet.
     Kubeadm,
-    /// The same, with a configuration that cannot turn this off.
+    /// kubeadm with a v1beta3 configuration, which cannot disable the kube-proxy add-on.
     KubeadmV1beta3,
     Minikube,
-    /// With the kube-proxy that is part of its program.
+    /// k3s with its built-in kube-proxy enabled.
     K3s,
     Rke2,
-    /// Another one, or one that is known to start no kube-proxy.
+    /// Any other distribution, or one that is known not to start kube-proxy.
     #[default]
     Other,
 }
 
 impl Distribution {
-    /// `kubeadm`: the text of its ClusterConfiguration.
+    /// Detects the distribution. `kubeadm` is the text of kubeadm's ClusterConfiguration.
     pub(super) fn of(nodes: &[DynamicObject], kubeadm: Option<&str>) -> Self {
         let built_by = |mark: &str| {
             let mut versions = nodes
@@ -47,7 +47,7 @@ impl Distribution {
         }
     }
 
-    /// What would start a kube-proxy again whose DaemonSet was stopped, and what prevents that.
+    /// A warning that names the operation that would restart a stopped kube-proxy, and how to prevent it.
     pub(super) fn comeback(&self) -> Option<String> {
         let upgrade = "`kubeadm upgrade` would start kube-proxy again.";
         Some(match self {
@@ -60,7 +60,7 @@ impl Distribution {
         })
     }
 
-    /// How to stop a kube-proxy that is no DaemonSet.
+    /// Instructions for stopping a kube-proxy that is not a DaemonSet.
     pub(super) fn stop(&self) -> String {
         let name = match self {
             Self::K3s => "k3s",
@@ -73,7 +73,8 @@ impl Distribution {
     }
 }
 
-/// k3s notes its arguments on its Node, those of its configuration file too. The agents do as the servers say.
+/// Whether the Node is a k3s server with kube-proxy enabled. k3s annotates the Node with its arguments, including those from its
+/// configuration file. k3s agents follow the servers.
 fn starts_kube_proxy_of_k3s(node: &DynamicObject) -> bool {
     let noted = node.annotations().get("k3s.io/node-args");
     let words: Vec<String> = noted

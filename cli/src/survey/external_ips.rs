@@ -1,4 +1,4 @@
-//! What becomes of the addresses in `spec.externalIPs`, for which kube-proxy in ipvs mode without `strictARP` answers ARP. Pure.
+//! Checks how a migration affects `spec.externalIPs`, for which kube-proxy in ipvs mode without `strictARP` answers ARP. Pure.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -32,7 +32,7 @@ pub(super) fn without_node(services: &[DynamicObject], nodes: &[DynamicObject]) 
     all
 }
 
-/// The step about them. `is_proxy`: ferrolb is to replace kube-proxy.
+/// Checks whether the externalIPs stay reachable. `is_proxy`: ferrolb is to replace kube-proxy.
 pub(super) fn check(survey: &Survey, is_proxy: bool) -> CheckStep {
     let all = &survey.external_ips;
     let named = abridged(all.iter(), MAX_NAMED_ADDRESSES);

@@ -1,4 +1,4 @@
-//! What a survey has found.
+//! The results of a cluster survey.
 
 use std::net::IpAddr;
 
@@ -84,14 +84,14 @@ impl Webhook {
     }
 }
 
-/// What runs in a cluster, and how it is configured.
+/// A cluster's relevant workloads and their configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Survey {
     pub(crate) workloads: Vec<Workload>,
     pub(crate) kube_proxy: Option<KubeProxyConfig>,
     /// The ValidatingWebhookConfigurations that check MetalLB's kinds.
     pub(crate) webhooks: Vec<Webhook>,
-    /// The definitions that ferrolb needs and the cluster lacks.
+    /// The required CRDs that are not installed.
     pub(crate) undefined: Vec<String>,
     /// MetalLB's old ConfigMap exists.
     pub(crate) legacy: bool,
@@ -113,7 +113,7 @@ pub(crate) struct Survey {
     /// An address whose family has no BGP peer, and a peer that FRR may send it to.
     pub(crate) without_peer: Option<(IpAddr, String)>,
     pub(crate) targets: Targets,
-    /// What `migrate undo` warns of.
+    /// The warnings that `migrate undo` prints.
     pub(crate) way_back: Vec<String>,
 }
 
@@ -128,7 +128,7 @@ pub(super) fn workloads<'a>(
         .filter(|w| programs.contains(&w.program))
 }
 
-/// Those of them that have pods.
+/// The workloads of these programs that have pods.
 pub(super) fn running<'a>(survey: &'a Survey, programs: &[Program]) -> Vec<&'a Workload> {
     let runs = |w: &&Workload| w.pods > 0 && programs.contains(&w.program);
     survey.workloads.iter().filter(runs).collect()

@@ -1,4 +1,4 @@
-//! What a survey means before the installation, after it, and for a migration. Pure.
+//! Evaluates a survey before installation, after installation, and for a migration. Pure.
 
 use ferrolb_node::internal::status::{Agent, ClusterNode};
 
@@ -16,7 +16,7 @@ fn coexists(survey: &Survey) -> bool {
     workloads(survey, &[Program::Node, Program::Announcer]).all(|w| w.coexists)
 }
 
-/// The kube-proxy that runs.
+/// The name of the running kube-proxy, if any.
 fn running_kube_proxy(survey: &Survey) -> Option<String> {
     let running = running(survey, &[Program::KubeProxy]);
     let built_in =
@@ -24,7 +24,7 @@ fn running_kube_proxy(survey: &Survey) -> Option<String> {
     running.first().map(ToString::to_string).or(built_in)
 }
 
-/// What matters where ferrolb is the proxy, apart from a kube-proxy that runs.
+/// The checks for replacing kube-proxy: whether it would be restarted, and which settings would be lost.
 fn replacement(survey: &Survey) -> [CheckStep; 2] {
     let comeback = survey.distribution.comeback();
     [
@@ -42,7 +42,7 @@ pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Ve
     let mut steps = vec![alone(survey), webhook(survey), proxy(survey, is_proxy)];
     steps.extend(replacement(survey).into_iter().filter(|_| is_proxy));
     steps.push(external_ips::check(survey, is_proxy));
-    // One that runs goes on serving its own.
+    // A running MetalLB keeps serving its own Services.
     if workloads(survey, &METALLB).next().is_some() && running(survey, &METALLB).is_empty() {
         steps.extend(losses::check(survey, class));
     }
@@ -50,7 +50,7 @@ pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Ve
     steps
 }
 
-/// Whether it is installed and runs.
+/// Checks that ferrolb is installed and running.
 pub(crate) fn after(survey: &Survey) -> Vec<CheckStep> {
     let is_proxy = running(survey, &[Program::Announcer]).is_empty();
     let mut steps = vec![
@@ -217,7 +217,7 @@ pub(super) fn connections(survey: &Survey) -> &'static str {
     let flags = workloads(survey, &[Program::KubeProxy])
         .next()
         .map(|w| &w.flags);
-    // A file replaces the flags.
+    // A `--config` file overrides kube-proxy's flags.
     let flags = flags.filter(|flags| flags.get("config").is_none());
     let by_flag = flags.and_then(|flags| flags.get("proxy-mode"));
     let by_file = survey.kube_proxy.as_ref().map(|config| config.is_ipvs);
@@ -236,7 +236,7 @@ pub(super) fn connections(survey: &Survey) -> &'static str {
     }
 }
 
-/// What is there, what would change, and the commands for it in their order. A fault is what would cost Services their traffic.
+/// The migration checks: the current state, the changes, and the commands in order. A fault means that Services would lose traffic.
 pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
     let stop = |programs: &[Program], so: &str| {
         let commands: Vec<String> = running(survey, programs)
@@ -305,7 +305,7 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
 /// The step about other load balancers. It does not apply to an installation with a class.
 pub(crate) const NO_OTHER_BALANCER: &str = "no other load balancer runs";
 
-/// The command that stops a workload and keeps it for a way back.
+/// The command that stops a workload but keeps it for a rollback.
 fn stop(workload: &Workload) -> Option<String> {
     let (namespace, name) = (workload.key.namespace(), workload.key.name());
     let nowhere =

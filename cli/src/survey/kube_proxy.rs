@@ -9,11 +9,11 @@ use serde_json::Value;
 pub(crate) struct KubeProxyConfig {
     pub(super) is_ipvs: bool,
     pub(super) strict_arp: bool,
-    /// What ferrolb would not follow.
+    /// The settings that ferrolb would not honour.
     pub(super) problems: Vec<Problem>,
-    /// What kube-proxy does by default, and ferrolb does not.
+    /// A default behaviour of kube-proxy that ferrolb does not have.
     pub(super) lost_default: Option<&'static str>,
-    /// The fields without which ferrolb would do something else.
+    /// The fields that affect ferrolb's behaviour.
     pub(super) followed: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What MetalLB serves and ferrolb, as it is to be installed, would not. Pure.
+//! Finds traffic that MetalLB serves but the planned ferrolb installation would not. Pure.
 
 use ferrolb_source::decode::{self, Decoded};
 use kube::core::DynamicObject;
@@ -68,7 +68,7 @@ pub(super) fn check(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
     ]
 }
 
-/// Whether a label keeps all nodes from announcing, or some from which MetalLB announces. `mark`: for the first case.
+/// Checks whether the exclusion label stops all nodes from announcing (reported with `mark`), or some from which MetalLB announces.
 pub(super) fn announcers(survey: &Survey, mark: Mark) -> CheckStep {
     let ignores = |programs: &[Program]| workloads(survey, programs).any(ignores_exclusion);
     let title = "nodes may announce";

@@ -17,7 +17,8 @@ const PROCESS_FLAGS: [&str; 7] = [
     "v",
 ];
 
-/// Names what the nodes drop. Before the installation, they are taken to inherit, as they do by default.
+/// Reports the kube-proxy settings that the agents ignore. Before installation, assumes the default of inheriting kube-proxy's
+/// configuration.
 pub(super) fn check(survey: &Survey) -> CheckStep {
     let mut dropped = Vec::new();
     let nodes = workloads(survey, &[Program::Node]).next();

@@ -51,7 +51,7 @@ pub(super) fn of(services: &[DynamicObject]) -> Targets {
     targets
 }
 
-/// The load-balancer addresses in the status of a Service.
+/// The load-balancer IPs in the status of a Service.
 pub(super) fn addresses(service: &DynamicObject) -> impl Iterator<Item = IpAddr> {
     let ingress = service.data["status"]["loadBalancer"]["ingress"].as_array();
     ingress

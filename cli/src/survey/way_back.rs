@@ -1,4 +1,4 @@
-//! What only ferrolb does for Services, and so ends with `migrate undo`. Pure.
+//! Finds Service features that only ferrolb provides, which `migrate undo` would lose. Pure.
 
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -6,7 +6,7 @@ use kube::core::DynamicObject;
 use super::facts::Node;
 use super::targets::addresses;
 
-/// The beginnings of the annotations of Services that MetalLB and kube-proxy ignore.
+/// Prefixes of the Service annotations that MetalLB and kube-proxy ignore.
 const IGNORED: [&str; 4] = [
     "kube-vip.io/loadbalancerIPs",
     "ferrolb.io/",

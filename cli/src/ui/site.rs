@@ -1,7 +1,7 @@
 //! The page and its status over HTTP, for `ferrolb ui` and for the controller.
 //!
-//! It is served on one machine alone. Other users of the machine, and pages of other sites (by DNS rebinding), can reach its port too,
-//! but not guess its path. The status is read only while a browser shows it.
+//! The UI is served on localhost only. Other users of the machine, and pages of other sites (by DNS rebinding), can reach its port
+//! too, but not guess its path. The status is read only while a browser shows it.
 
 #[cfg(test)]
 mod tests;
@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
 
-/// The time between two looks at the status.
+/// The interval between status refreshes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
-/// If a look takes longer, the page says that it may be out of date.
+/// If a refresh takes longer than this, the page warns that it may be out of date.
 const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
 /// A status that no browser has fetched for this long is too old to be shown.
 const STATUS_TTL: Duration = Duration::from_secs(10);
@@ -33,13 +33,13 @@ const ELSEWHERE: &str = "The page of ferrolb has a secret path, which changes at
 #[derive(Debug)]
 pub(crate) struct Site {
     base: String,
-    /// As JSON. `None`: no browser has asked lately.
+    /// The cached status as JSON. `None` if no browser has requested it recently.
     status: Mutex<Option<String>>,
     asked: Notify,
 }
 
 impl Site {
-    /// Chooses the path.
+    /// Creates the site with a random secret path.
     pub(crate) fn new() -> Result<Arc<Self>, Error> {
         let [first, second] = [(); 2].map(|()| random_u64().map_err(Error::failed));
         Ok(Arc::new(Self {
@@ -49,7 +49,7 @@ impl Site {
         }))
     }
 
-    /// Opens a port. Returns it and the address of the page.
+    /// Starts listening. Returns the listener and the page's URL.
     pub(crate) fn open(self: &Arc<Self>, at: SocketAddr) -> Result<(Port, String), String> {
         let site = Arc::clone(self);
         let port = http::open(at, move |method, path| site.answer(method, path))?;
@@ -86,7 +86,7 @@ impl Site {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The parts of the page, and the status.
+    /// Serves the page's static files and `status.json`.
     fn answer(&self, method: &Method, path: &str) -> Reply {
         if method != Method::GET {
             return http::plain(StatusCode::METHOD_NOT_ALLOWED, "");

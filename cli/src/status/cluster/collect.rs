@@ -22,12 +22,12 @@ use super::facts::ClusterReports;
 use super::{controller, events, heartbeat, pods};
 use crate::status::args::Scope;
 
-/// The limit for all lists.
+/// The timeout for all lists together.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether a list was refused.
 const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// All lists, or which ones are missing.
+/// Lists all watched kinds. The error names the lists that were refused or timed out.
 pub(super) async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec<String>> {
     let mut watched = Watched::default();
     namespace.clone_into(&mut watched.namespace);
@@ -39,7 +39,7 @@ pub(super) async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec
             Ok(None) => break,
             Err(_) => {}
         }
-        // Fail at once: waiting does not cure a missing permission.
+        // Fail at once: waiting does not fix a missing RBAC permission.
         if source.is_refused() {
             return Err(source.refusals());
         }

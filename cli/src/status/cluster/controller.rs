@@ -29,7 +29,7 @@ pub(super) fn read(lease: Lease, now: Timestamp) -> Heartbeat {
     Heartbeat::new(lease, 2 * duration, now)
 }
 
-/// The problem that no controller is in charge.
+/// A problem if no controller holds a fresh Lease.
 pub(super) fn problem(controller: &Heartbeat) -> Option<Problem> {
     let text = match (&controller.holder, controller.heard_seconds_ago) {
         _ if controller.is_fresh() => return None,

@@ -29,7 +29,7 @@ pub(super) async fn warnings(client: &Client) -> Result<Warnings, kube::Error> {
     Ok(last_warnings(events.items))
 }
 
-/// The last event about a Service decides: if it is not a warning, there is no complaint.
+/// The warning of each Service whose latest event is a warning.
 pub(super) fn last_warnings(mut events: Vec<Event>) -> Warnings {
     events.sort_by_key(|e| {
         let again = e.series.as_ref().and_then(|s| s.last_observed_time.clone());

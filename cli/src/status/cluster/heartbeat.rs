@@ -26,7 +26,7 @@ pub(crate) struct Heartbeat {
     pub(super) proxy: Option<String>,
     pub(super) proxy_reason: Option<String>,
     pub(super) heard_seconds_ago: Option<u64>,
-    /// `None`: the holder is dead.
+    /// The holder's report. `None` if the holder is dead.
     pub(super) report: Option<LiveReport>,
 }
 
@@ -109,8 +109,8 @@ async fn has_usual_agents(client: &Client) -> Result<bool, kube::Error> {
     Ok(!services.list(&named).await?.items.is_empty())
 }
 
-/// The Leases in the namespace of the agents. Whoever may write Leases in another namespace does not speak for a node. If the agents
-/// are installed elsewhere, all other Leases count.
+/// Keeps the Leases in the agents' default namespace, so that write access to another namespace cannot impersonate a node. If the
+/// agents are installed elsewhere, keeps all other Leases instead.
 pub(super) fn of_one_installation(mut leases: Vec<Lease>, has_moved: bool) -> Vec<Lease> {
     leases.retain(|lease| is_usual(lease) != has_moved);
     leases

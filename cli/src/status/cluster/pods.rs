@@ -32,7 +32,7 @@ pub(super) async fn list(client: &Client, namespace: &str) -> Result<AgentPods, 
     Ok(by_node(pods.list(&labelled).await?.items, Timestamp::now()))
 }
 
-/// A node may have two pods during a rollout. The older one counts until it is deleted.
+/// Indexes the agents' pods by node. If a node has two during a rollout, the older one is used until it is deleted.
 pub(super) fn by_node(mut pods: Vec<Pod>, now: Timestamp) -> AgentPods {
     pods.sort_by_key(|pod| {
         (
