@@ -126,6 +126,7 @@ docs: ## API documentation, its warnings as errors
 crate-tests := $(filter-out $(if $(FERROLB_LONG),,memory),$(basename $(notdir $(filter-out tests/%,$(patsubst %/main.rs,%,$(wildcard */tests/*.rs */tests/*/main.rs))))))
 unit: ## Unit and property tests, and the inputs of the fuzz corpora
 	@$(cargo-test) --no-fail-fast --lib --bin ferrolb $(addprefix --test ,$(crate-tests) documents)
+	@$(cargo-test) --test no_harm tests::
 
 # Tests in namespaces mostly wait, so more of them run at once than a small machine has cores.
 lab-tier nftables-tier cluster-tier: export RUST_TEST_THREADS ?= 4
@@ -182,6 +183,17 @@ chaos: lab $(if $(filter nftables,$(PROXY)),,vm) $(if $(chosen-program),,binary)
 # It runs the unoptimised program beside other tests, so all its times are doubled.
 chaos-short: lab ## The beginning of one seed of that, and the tests of its oracle
 	@$(call programs,chaos) | FERROLB_PROXY=nftables FERROLB_SLOW=2 FERROLB_SEEDS=192 FERROLB_ROUNDS=1 $(lab) tests --no-plane
+
+# Runs the comparison with datapath $(1), with $(2) new seeds unless FERROLB_SEEDS is set.
+run-no-harm = $(call programs,no_harm) | FERROLB_PROXY=$(1) FERROLB_SEEDS=$(or $(FERROLB_SEEDS),$(call new-seeds,$(2))) GOGC=400 \
+  FERROLB_BIN=$(abspath $(or $(chosen-program),$(release))) FERROLB_NEEDS=strict RUST_TEST_NOCAPTURE=1 $(lab) tests --timeout 86400 ferrolb_keeps
+
+no-harm: plane $(if $(filter nftables,$(PROXY)),,vm) $(if $(chosen-program),,binary) ## Fail if ferrolb breaks sessions that MetalLB with kube-proxy keeps; PROXY=nftables FERROLB_SEEDS=1-20,35 FERROLB_JOBS=4
+	@hack/metallb
+	@code=0; \
+	  [ "$(PROXY)" = ipvs ] || $(call run-no-harm,nftables,30) || code=$$?; \
+	  [ "$(PROXY)" = nftables ] || $(call run-no-harm,ipvs,5) || code=$$?; \
+	  exit $$code
 
 kernel-tier: ipvs-tier cluster-ipvs
 
