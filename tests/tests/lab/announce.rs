@@ -171,8 +171,8 @@ fn a_node_whose_cable_is_plugged_in_again_claims_nothing_before_it_hears_the_oth
             other => Err(format!("{other:?}")),
         }
     });
-    // It takes the others for dead by now, unless it knows that it hears nothing.
-    std::thread::sleep(Duration::from_secs(2) * cluster.setup.timer_scale);
+    // The failover is final by now, and the node considers the others dead unless it has noticed its own isolation.
+    std::thread::sleep(FINAL_FAILOVER * cluster.setup.timer_scale);
     let before = cluster.node(&victim).agent_log().len();
     cluster.lan.replug(host);
     cluster.settled(&[WEB]).unwrap();

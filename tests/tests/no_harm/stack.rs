@@ -207,7 +207,15 @@ impl<'a> Stack<'a> {
             Fault::LinkFlap => site.lan.replug(&site.nodes[node()].host),
             Fault::FullConntrack => network::set_conntrack_full(site.nodes[node()].netns(), is_on),
             Fault::Cordon => self.set_cordoned(node(), is_on),
-            Fault::OverloadedPods => { for endpoint in site.endpoints.iter().filter(|endpoint| endpoint.node == NODES - 1) { network::set_overloaded(&endpoint.pod, is_on); } }
+            Fault::OverloadedPods => {
+                for endpoint in site
+                    .endpoints
+                    .iter()
+                    .filter(|endpoint| endpoint.node == NODES - 1)
+                {
+                    network::set_overloaded(&endpoint.pod, is_on);
+                }
+            }
             Fault::NetworkPolicy => {
                 network::set_default_deny(site, is_on != self.environment.has_default_deny)
             }
