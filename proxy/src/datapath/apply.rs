@@ -1,7 +1,7 @@
-//! Sends operations to the kernel and updates the record of what it holds.
+//! Sends operations to the kernel and updates the record of the kernel's state.
 //!
-//! What was done enters the record. What was refused or not sent does not, so the next diff asks for it again. What was sent but
-//! not answered may or may not be in the kernel. The record drops it, and the kernel must be read before the next comparison.
+//! Only successful operations are recorded, so the next diff repeats refused and unsent ones. An unanswered operation may or may not have
+//! taken effect: the record drops its object, and the kernel must be read before the next diff.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
@@ -19,7 +19,7 @@ pub struct Applied {
     /// The kernel's errors for the operations that were not done: one for each kind of operation and cause, without those that only
     /// follow from another.
     pub errors: Vec<String>,
-    /// The schedulers that the kernel lacks, each with the error. They are not among the others.
+    /// The IPVS schedulers that are missing from the kernel, each with its error. These errors are not in `errors`.
     pub lacking: BTreeMap<&'static str, String>,
     /// Whether the result of some operations is unknown. The record then claims too little, and the kernel must be read.
     pub unknown: bool,
@@ -37,7 +37,7 @@ impl Applied {
     }
 }
 
-/// Applies a batch and updates `held` with what was done.
+/// Applies a batch and records the successful operations in `held`.
 pub async fn apply<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -> Applied {
     let Some([limits, others, lifts]) = source_ranges::phases(ops, held) else {
         return send(kernel, held, ops).await;
@@ -103,15 +103,15 @@ async fn send<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -> App
     applied
 }
 
-/// How many operations an error names.
+/// The maximum number of operations that one error message lists.
 const MAX_OPERATIONS_NAMED: usize = 3;
 
-/// Operations of one kind that failed for one cause: without IPv6 in the kernel, every IPv6 address does.
+/// Operations of one kind that failed for the same cause, such as every added IPv6 address on a kernel without IPv6.
 struct Failures {
     kind: Discriminant<Op>,
     /// The error without an operation, and its text.
     cause: (KernelError, String),
-    /// The first operations.
+    /// Descriptions of the first failed operations, for the error message.
     named: Vec<String>,
     count: usize,
 }
@@ -146,7 +146,7 @@ impl Failures {
     }
 }
 
-/// Drops from the record what an operation concerned.
+/// Removes the object of an unanswered operation from the record.
 fn forget(held: &mut Observed, op: &Op) {
     match op {
         Op::AddAddress(addr) => note(held, &Op::DelAddress(*addr)),
@@ -216,7 +216,7 @@ mod tests {
     #[tokio::test]
     async fn one_cause_is_one_error_that_names_the_first_operations_and_counts_the_others() {
         let mut kernel = MemoryKernel::new([]);
-        // It is not prepared, so it has no interface.
+        // The kernel is not prepared, so it has no interface.
         let add = |n: u16| Op::AddAddress(IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, n]));
         for (count, named) in [
             (1, "AddAddress(fd00::1)"),

@@ -28,7 +28,7 @@ pub(super) trait Backend: Send {
         self.parts().0.kernel()
     }
 
-    /// Takes over the previous agent's choices from the first record.
+    /// Adopts the previous agent's choices, such as firewall marks, from the first read of the kernel.
     fn inherit(&mut self) {}
 
     /// Implements [`Datapath::program`].

@@ -1,4 +1,4 @@
-//! The elements that the tables of all datapaths have, as values.
+//! Constructors for the nftables elements that all datapaths share.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -34,18 +34,18 @@ pub(crate) fn changes<'a>(
     deleted.chain(added.map(|(set, element)| Op::AddElement(set, element.clone())))
 }
 
-/// Makes the address a service address.
+/// The element that marks `addr` as a Service IP.
 pub fn vip(addr: IpAddr) -> Item {
     item(set::vip(Family::of(addr)), [Key::Addr(addr)], None)
 }
 
-/// Allows an endpoint of this node to be its own client.
+/// The element that lets a local endpoint reach itself through a Service (hairpin).
 pub fn hairpin(addr: IpAddr) -> Item {
     let set = set::hairpin(Family::of(addr));
     item(set, [Key::Addr(addr), Key::Addr(addr)], None)
 }
 
-/// Limits a server to source ranges of its family. They must not overlap, because an interval set refuses that.
+/// The elements that limit a virtual server to source ranges of its family. An interval set refuses overlapping `ranges`.
 pub fn source_ranges(key: FrontKey, ranges: &[IpNet]) -> Vec<Item> {
     let family = Family::of(key.0);
     let limited = item(set::lbsrc(family), server_key(key), None);

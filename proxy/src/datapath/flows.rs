@@ -1,12 +1,12 @@
-//! Deletes the conntrack entries of UDP and SCTP that have outlived their decision. A flow of these lasts as long as its client sends, so
-//! one rule is applied at every change: a flow stays exactly while its client is allowed and its endpoint serves.
+//! Deletes stale UDP and SCTP conntrack entries. Such a flow lasts as long as its client sends, so one rule is applied at every change: a
+//! flow stays exactly while its client is allowed and its endpoint is serving.
 //!
-//! That includes the flows that began before their Service existed, because they lead to no endpoint.
+//! Flows that began before their Service existed are deleted too, because they lead to no endpoint.
 //!
 //! A Suspect endpoint keeps the flows that it has answered, except those of DNS.
 //!
-//! An attempt of TCP that was never answered has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise
-//! a client that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
+//! An unanswered TCP connection attempt has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise a client
+//! that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -71,7 +71,7 @@ pub(super) struct FlowCleaner {
     services: BTreeMap<ObjectKey, Vec<(FrontKey, Allowed)>>,
     /// The virtual servers that have changed since the last complete pass.
     due: BTreeMap<FrontKey, Allowed>,
-    /// The endpoints of TCP that this pass takes away.
+    /// The TCP endpoints that this pass withdraws, each with the kind of connections to end.
     endings: Vec<(FrontKey, SocketAddr, Ending)>,
     stale: Arc<Mutex<StaleEntries>>,
     /// The thread that searches conntrack. Without one, as with the in-memory kernel, `clean` searches by itself.

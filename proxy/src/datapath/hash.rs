@@ -1,4 +1,4 @@
-//! The hash that the expression `jhash` computes of an endpoint: Bob Jenkins' lookup3.
+//! The hash that the nftables `jhash` expression computes: Bob Jenkins' lookup3.
 
 use std::net::SocketAddr;
 
@@ -6,12 +6,12 @@ use ferrolb_api::internal::ip_octets;
 
 use crate::linux::nft::rule::HASH_SEED;
 
-/// What rules remember of a client's endpoint: its hash, scaled to a number below `u32::MAX`.
+/// The value that affinity rules store for a client's endpoint: the endpoint's hash, scaled to below `u32::MAX`.
 pub(super) fn remembered(endpoint: SocketAddr) -> u32 {
     lookup3(&bytes(endpoint), HASH_SEED).saturating_sub(1)
 }
 
-/// An address and a port, as they stand in registers.
+/// An IP and a port, laid out as in nftables registers.
 pub(super) fn bytes(endpoint: SocketAddr) -> Vec<u8> {
     let mut bytes = ip_octets(endpoint.ip());
     bytes.extend(endpoint.port().to_be_bytes());
@@ -19,7 +19,7 @@ pub(super) fn bytes(endpoint: SocketAddr) -> Vec<u8> {
     bytes
 }
 
-/// Linux reads the last block in little-endian order, and the others in that of the machine.
+/// The kernel's `jhash`. Linux reads the last block in little-endian order, and the others in native byte order.
 pub(super) fn lookup3(bytes: &[u8], seed: u32) -> u32 {
     let start = 0xdead_beef_u32.wrapping_add(bytes.len() as u32);
     let mut state = [start.wrapping_add(seed); 3];

@@ -1,5 +1,5 @@
-//! Looks at what is around the Services in the kernel: settings, counters, and the rules of others. Each audit does that. So does a
-//! question for the status, because whoever asks wants to know about now.
+//! Inspects the kernel state that affects Services: settings, counters and third-party rules. Runs at each audit, and at each status
+//! request so that the status is current.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::snapshot::{Loss, proxy_problem};
 
 #[derive(Debug)]
 pub(super) struct Inspector {
-    /// The settings that were put right in the last audit or since, or why that failed.
+    /// Messages about the settings that were corrected in or since the last audit, or about why correcting them failed.
     settings: Vec<String>,
-    /// The failures of affinity that the status names, and whether each has been noticed since the last audit.
+    /// The session affinity failures in the status, and whether each has occurred since the last audit.
     affinity_failures: BTreeMap<AffinityFailure, bool>,
     kube_proxy: KubeProxyDetector,
     full_conntrack: Option<Problem>,
     losses: LossModel,
-    /// From when on a question may have the counters read again.
+    /// The earliest time at which a status request may read the counters again.
     next_counting: Instant,
     meter: Meter,
 }
@@ -48,7 +48,7 @@ impl Inspector {
         }
     }
 
-    /// Inspects, and forgets the settings and failures that have not gone wrong again.
+    /// Runs `inspect`, and clears the setting and affinity problems that have not recurred.
     pub(super) async fn audit(&mut self, kernel: &mut (impl Kernel + Inspect)) {
         self.settings.clear();
         self.inspect(kernel).await;
@@ -122,8 +122,8 @@ impl Inspector {
         }
     }
 
-    /// Passes the counters of the record on to the metrics, and looks at what has become of new connections. `owner` says for which
-    /// Service a counter counts.
+    /// Exports the traffic counters in `held` as metrics, and checks whether new connections succeed. `owner` maps a virtual server to its
+    /// Service.
     pub(super) async fn take_counters<'a>(
         &mut self,
         kernel: &mut impl Inspect,
@@ -163,7 +163,7 @@ impl Inspector {
         Ok(())
     }
 
-    /// Firewalls that drop traffic, kube-proxy's rules, a full conntrack table, and the connections that are lost.
+    /// The current problems: firewalls that drop traffic, kube-proxy's rules, a full conntrack table, and lost connections.
     pub(super) fn foreign_rules(&self) -> impl Iterator<Item = Problem> {
         self.kube_proxy
             .problem()
@@ -191,15 +191,15 @@ impl Inspector {
     }
 }
 
-/// How old the counters of so many virtual servers must be before a question has them read again. Changes wait meanwhile, and the
-/// kernel counts from the first server again for each part of its answer (`ip_vs_genl_dump_services`). So this grows with the square
-/// too: 20 s at 10,000.
+/// The minimum age of the counters before a status request reads them again. Changes wait during a read, and the kernel restarts from the
+/// first virtual server for each part of the dump (`ip_vs_genl_dump_services`). So the interval is quadratic too: 20 s at 10,000 virtual
+/// servers.
 fn counting_interval(servers: usize) -> Duration {
     let servers = u64::try_from(servers).unwrap_or(u64::MAX);
     Duration::from_nanos(servers.saturating_pow(2).saturating_mul(200))
 }
 
-/// What the log and the status say about a failure: one word for its kind, and the text.
+/// The problem kind and the message for an affinity failure, as shown in the log and the status.
 fn describe(failure: AffinityFailure) -> (&'static str, &'static str) {
     match failure {
         AffinityFailure::Crowded => (

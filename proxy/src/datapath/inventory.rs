@@ -1,4 +1,4 @@
-//! Counts what datapaths may have left in the network namespace of this thread. It changes nothing, but the kernel may load `ip_vs`.
+//! Counts the objects that datapaths may have left in this thread's network namespace. It changes nothing, but the kernel may load `ip_vs`.
 //!
 //! The counts include objects of other programs. The difference before and after a cleanup is what ferrolb removed.
 

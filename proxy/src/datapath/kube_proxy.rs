@@ -1,4 +1,4 @@
-//! Notices the rules of kube-proxy, which decide about packets to Services beside any datapath.
+//! Detects kube-proxy's rules, which handle Service traffic alongside either datapath.
 
 use ferrolb_api::problem::{Problem, kinds};
 
@@ -9,17 +9,17 @@ const KUBE_PROXY_RUNS: &str = "kube-proxy has written its rules on this node whi
                                connections may fail. An upgrade of the cluster may have brought it back: stop it for good, as the \
                                installation guide says, then remove its rules with `ferrolb migrate clean --yes`";
 
-/// Tells rules that were left behind from those of a kube-proxy that runs.
+/// Distinguishes leftover kube-proxy rules from the rules of a running kube-proxy.
 #[derive(Debug, Default)]
 pub struct KubeProxyDetector {
-    /// What the last search found.
+    /// The kube-proxy rules that the last search found.
     leftovers: Option<Leftovers>,
     is_running: bool,
 }
 
 impl KubeProxyDetector {
-    /// Takes in the result of a search. Returns whether kube-proxy runs: it has written rules since the first search, and they have not
-    /// been removed.
+    /// Records the result of a search. Returns whether kube-proxy runs: it has written rules since the first search, and they have not been
+    /// removed.
     pub fn observe(&mut self, found: Leftovers) -> bool {
         let before = self.leftovers.as_ref();
         let has_written = before.is_some_and(|before| found.written_since(before));
@@ -36,7 +36,7 @@ impl KubeProxyDetector {
         self.is_running
     }
 
-    /// What the status says about kube-proxy.
+    /// The status problem for a running kube-proxy or its leftover rules, if any.
     pub fn problem(&self) -> Option<Problem> {
         Some(match self.is_running {
             true => proxy_problem(KUBE_PROXY_REASON, KUBE_PROXY_RUNS),

@@ -52,30 +52,30 @@ pub type Error = crate::kernel::KernelError;
 /// The [`Planner`] that methods get has the settings, and the plan of any Service that the datapath must program again for reasons of
 /// its own. When a datapath is dropped, everything stays in the kernel for the next one.
 pub trait Datapath: Send {
-    /// Takes over this node's addresses, at most one per family: the sources of its own connections to Services. It is called before
+    /// Sets this node's IPs, at most one per family: the source IPs of its own connections to Services. It is called before
     /// [`Datapath::prepare`], and when they change.
     fn set_node(&mut self, addresses: &[IpAddr]);
 
-    /// Creates what all Services need. Removes nothing, because no Service is known yet.
+    /// Creates the kernel objects that all Services need. Removes nothing, because no Service is known yet.
     fn prepare(&mut self) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Adds what IPv6 needs. It is called before the first IPv6 address is programmed, and with each audit from then on. The error says
-    /// why none can be served.
+    /// Prepares the kernel for IPv6. Called before the first IPv6 address is programmed, and at each later audit. The error explains why
+    /// IPv6 cannot be served.
     fn prepare_ipv6(&mut self) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Puts changed timeouts and limits of the KubeProxyConfiguration into force.
+    /// Applies changed timeouts and limits from the KubeProxyConfiguration.
     fn tune(&mut self, planner: &Planner) -> impl Future<Output = ()> + Send;
 
-    /// Reads what a predecessor left, so that only the difference is changed and its connections continue.
+    /// Reads the state that the previous agent left, so that only the difference is programmed and open connections survive.
     fn adopt(&mut self, planner: &Planner) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Programs new plans, and what is due by [`Datapath::next_deadline`]. The work is proportional to these.
+    /// Programs new plans, and the work that is due by [`Datapath::next_deadline`]. The cost is proportional to these changes.
     fn program(&mut self, update: Update, planner: &Planner) -> impl Future<Output = Pass> + Send;
 
-    /// Ends the start or an audit. It programs new plans, repeats what the kernel refused, repairs what the audit found, and removes
-    /// what no Service needs. Every Service has been planned by then.
+    /// Completes startup or an audit: programs new plans, retries refused operations, repairs the damage that the audit found, and removes
+    /// objects that no Service needs. Every Service has been planned by then.
     fn reconcile(&mut self, update: Update, planner: &Planner)
     -> impl Future<Output = Pass> + Send;
 
@@ -86,19 +86,19 @@ pub trait Datapath: Send {
     /// datapath is known to be flushed or [needs a resync](Datapath::needs_resync), one step does it all.
     fn audit(&mut self, planner: &Planner) -> impl Future<Output = Result<Audit, Error>> + Send;
 
-    /// Reads counters, settings and the rules of others, so that the next report is about now.
+    /// Reads counters, settings and third-party rules, so that the next report is current.
     fn inspect(&mut self, planner: &Planner) -> impl Future<Output = ()> + Send;
 
-    /// Removes everything that this kind of datapath creates, and nothing else. Returns what could not be removed.
+    /// Removes everything that this kind of datapath creates, and nothing else. Returns the errors of failed removals.
     fn cleanup(&mut self) -> impl Future<Output = Vec<Error>> + Send;
 
-    /// Whether it is unknown what the kernel holds, so that an audit must come before the next change.
+    /// Whether the kernel's state is unknown, so that an audit must come before the next change.
     fn needs_resync(&self) -> bool;
 
     /// When [`Datapath::program`] has work without a new plan, such as the end of an endpoint's drain.
     fn next_deadline(&self) -> Option<Instant>;
 
-    /// Reads the node's surroundings, without what the datapath added to them. It may ask the networks who has the addresses in `ask`.
+    /// Reads the node's network environment, excluding the datapath's own additions. May probe for hosts that use the IPs in `ask`.
     fn surroundings(
         &mut self,
         ask: &[IpAddr],
@@ -110,27 +110,27 @@ pub trait Datapath: Send {
         async { Vec::new() }
     }
 
-    /// The service addresses whose packets this node takes now.
+    /// The Service IPs whose packets this node takes now.
     fn local_addresses(&self) -> &BTreeSet<IpAddr>;
 
-    /// The Services for which direct forwarding has fallen back to nat, so that their plans must keep their policy.
+    /// The Services for which direct forwarding has fallen back to NAT, so that their plans must keep their policy.
     fn unsteered(&self) -> &BTreeSet<ObjectKey> {
         const { &BTreeSet::new() }
     }
 
-    /// What has changed since the last call, and what is wrong now.
+    /// Returns the changes since the last call, and the current problems.
     fn take_report(&mut self, planner: &Planner) -> Report;
 
     /// How one Service is programmed.
     fn service(&self, key: &ObjectKey) -> ServiceReport;
 }
 
-/// How a pass went.
+/// The result of one programming pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pass {
     /// How many operations were sent to the kernel.
     pub operations: usize,
-    /// The kernel did all of them. If not, an audit follows soon.
+    /// Whether every operation succeeded. If not, an audit follows soon.
     pub is_complete: bool,
     /// The node serves nothing although it should.
     pub is_failing: bool,
@@ -140,7 +140,7 @@ pub struct Pass {
     pub virtual_servers: usize,
 }
 
-/// How far an audit is.
+/// The progress of an audit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audit {
     /// More steps are needed.
@@ -149,16 +149,16 @@ pub enum Audit {
     Finished,
 }
 
-/// What a datapath reports as a whole.
+/// A datapath's node-wide changes and problems.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// The first pass waits for something, so no address may be announced or withdrawn yet.
+    /// The first pass has not finished, so no VIP may be announced or withdrawn yet.
     pub is_waiting: bool,
     /// The addresses that may have changed, and whether all Services on each are programmed in its family.
     pub addresses: BTreeMap<IpAddr, bool>,
     /// The Services whose status may have changed, each with its plan if that is at hand.
     pub services: Planned,
-    /// What is wrong, the worst first.
+    /// The current problems, most severe first.
     pub problems: Vec<Problem>,
     /// See [`crate::snapshot::Snapshot::firewall`].
     pub firewall: Vec<(Family, String)>,
@@ -166,15 +166,15 @@ pub struct Report {
     pub losses: Arc<BTreeMap<ObjectKey, Loss>>,
 }
 
-/// What a datapath reports about one Service.
+/// The datapath's status for one Service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceReport {
-    /// Everything that was planned for it is in the kernel.
+    /// Everything that was planned for the Service is in the kernel.
     pub is_programmed: bool,
-    /// It has another scheduler than it asks for.
+    /// The Service uses a substitute for the scheduler that it requests.
     pub lacks_scheduler: bool,
-    /// What it asks for and this datapath does not do.
+    /// One problem for each feature that the Service requests and this datapath does not provide.
     pub problems: Vec<Problem>,
-    /// Where its packets are steered.
+    /// The nodes to which direct forwarding steers the Service's packets.
     pub direct: Vec<DirectStatus>,
 }

@@ -86,7 +86,7 @@ pub(super) fn left_open(failed: &[Op]) -> BTreeSet<FrontKey> {
     failed.filter_map(front_of).collect()
 }
 
-/// The operations after which these virtual servers serve nobody.
+/// The operations that stop these virtual servers from serving any client.
 pub(super) fn close(fronts: &BTreeSet<FrontKey>, held: &Observed) -> Vec<Op> {
     if fronts.is_empty() {
         return Vec::new();

@@ -11,7 +11,7 @@ pub async fn has_ipvs() -> Result<(), KernelError> {
     IpVs::open().await.map(drop)
 }
 
-/// What to tell the user of another proxy, if a datapath of ferrolb has left its table. Its rules come before that proxy's.
+/// A warning for users of another proxy, if a ferrolb datapath has left its table. That table's rules run before the other proxy's.
 pub async fn leftover_table() -> Result<Option<String>, KernelError> {
     for table in [
         nftables::rules::table(),
@@ -30,7 +30,7 @@ pub async fn leftover_table() -> Result<Option<String>, KernelError> {
 
 /// Whether this kernel has all that the nftables datapath needs, and this process may use it. This loads its modules.
 pub async fn has_nftables() -> Result<(), KernelError> {
-    // A node may be running.
+    // Use another table name, because an agent may be running.
     let name = "ferrolb_check";
     Nft::open(Table {
         name,

@@ -23,7 +23,7 @@ use settings::{IPV6_FORWARDING, REQUIRED, Setting};
 /// File in the state directory with the old values.
 pub(crate) const FILE: &str = "sysctls.json";
 
-/// Where those of IPVS are.
+/// The path prefix of the IPVS sysctls.
 pub(crate) const OF_IPVS: &str = "ipv4/vs/";
 
 /// The sysctls under one path, with the record of changes.
@@ -48,7 +48,7 @@ impl Sysctls {
         }
     }
 
-    /// The same for the nftables datapath.
+    /// Excludes the IPVS sysctls, for the nftables datapath.
     pub(crate) fn without_ipvs(self) -> Self {
         Self {
             uses_ipvs: false,
@@ -85,7 +85,7 @@ impl Sysctls {
 
     fn check_ipv6(&self) -> Result<(), KernelError> {
         let link = if self.uses_ipvs { LINK } else { "lo" };
-        // The value of `all` says nothing. The kernel refuses a route by the value of its interface (`fib6_nh_init`).
+        // The value of `all` is irrelevant. The kernel refuses a route by the value of its interface (`fib6_nh_init`).
         let disabled = files::read(&self.net.join(format!("ipv6/conf/{link}/disable_ipv6")));
         let hint = if !self.net.join("ipv6").exists() {
             "it was booted with ipv6.disable=1, or built without IPv6. Boot it with IPv6".to_owned()
@@ -101,7 +101,7 @@ impl Sysctls {
         Err(KernelError::Missing { what, hint })
     }
 
-    /// Corrects the values that have changed since, and returns them.
+    /// Corrects the sysctls that have changed since `prepare`, and returns them.
     pub(crate) fn correct_settings(
         &self,
         conntrack: &Conntrack,
@@ -121,7 +121,7 @@ impl Sysctls {
         files::update(&path, if is_on { "1" } else { "0" })
     }
 
-    /// The record. If it cannot be read, the next change says so.
+    /// The recorded sysctl changes, or none if the file is unreadable. The next change then reports the error.
     fn changes(&self) -> Changes {
         self.record.load().unwrap_or_default()
     }
@@ -183,7 +183,7 @@ impl Sysctls {
         if is == was {
             return Ok(None);
         }
-        // What may not be written is not recorded.
+        // Open the file first, so that an unwritable sysctl is not recorded.
         let mut file = files::open(&path)?;
         let mut changed = vec![(name.to_owned(), Change::new(&was, &is))];
         if !changes.contains_key(name) {
@@ -201,7 +201,7 @@ impl Sysctls {
         Ok(Some(CorrectedSetting { what, was, is }))
     }
 
-    /// Lets the interfaces that would accept router advertisements without forwarding accept them with it.
+    /// Sets `accept_ra` so that interfaces keep accepting router advertisements once forwarding is on.
     fn keep_router_advertisements(&self, changes: &Changes) -> io::Result<()> {
         let planned = forwarding::accept_ra(&self.net, changes);
         if planned.is_empty() {
@@ -231,12 +231,12 @@ impl Sysctls {
         changed.count()
     }
 
-    /// Restores the old values and clears the record. Forwarding that [containers need](Self::kept_forwarding) stays in both.
+    /// Restores the old values and clears the record. Forwarding that [containers need](Self::kept_forwarding) stays on and recorded.
     pub(crate) fn restore(&self) -> Vec<KernelError> {
         self.restore_below("")
     }
 
-    /// The same for the sysctls whose path begins so.
+    /// Like `restore`, for the sysctls whose path starts with `prefix`.
     pub(crate) fn restore_below(&self, prefix: &str) -> Vec<KernelError> {
         let mut changes = match self.record.load() {
             Ok(changes) => changes,

@@ -5,7 +5,7 @@ use ferrolb_api::problem::{Problem, kinds};
 use crate::meter::Meter;
 use crate::snapshot::proxy_problem;
 
-/// A table that is fuller than this is a problem. The shipped alert has the same value.
+/// The usage ratio above which a table is reported as nearly full. The shipped alert has the same threshold.
 const MAX_USAGE: f64 = 0.9;
 
 #[derive(Debug, Clone, Copy)]

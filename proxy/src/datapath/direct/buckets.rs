@@ -1,4 +1,4 @@
-//! Which node has a bucket, and which bucket a client. Members of all versions must agree on both.
+//! Maps clients to hash buckets, and buckets to nodes. Members of all versions must agree on both mappings.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use crate::datapath::hash::{bytes, lookup3};
 use crate::linux::nft::rule::HASH_SEED;
 use crate::plan::FrontKey;
 
-/// The bucket that the rules compute for a client. With affinity, its port does not count.
+/// The bucket that the rules compute for a client. `port` is `None` with session affinity.
 pub fn bucket(client: IpAddr, port: Option<u16>) -> usize {
     let mut bytes = bytes((client, port.unwrap_or(0)).into());
     if port.is_none() {

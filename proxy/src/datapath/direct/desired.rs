@@ -1,4 +1,4 @@
-//! The group that each virtual server should have, from the plans and the LANs. Pure.
+//! Computes each virtual server's desired group of target nodes from the plans and the LANs. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,15 +19,15 @@ use super::targets::{Context, Targets};
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
-/// Each group has an element for every bucket, in the kernel and in the record.
+/// Limits memory use: each group has an element for every bucket, in the kernel and in the record.
 pub(super) const MAX_GROUPS: usize = 512;
 
 #[derive(Debug, Default)]
 struct Service {
     fronts: Vec<(FrontKey, Arc<Direct>)>,
-    /// The nodes whose last endpoint has left, and until when their connections may go on.
+    /// The nodes whose last endpoint was removed, each with the deadline for draining its connections.
     leaving: BTreeMap<SmolStr, Instant>,
-    /// The targets of each front on each LAN.
+    /// The target nodes of each virtual server on each LAN.
     targets: BTreeMap<Server, Targets>,
     servers: Vec<Server>,
     status: Vec<DirectStatus>,
@@ -53,18 +53,18 @@ pub(super) struct Desired {
     paths: Paths,
     are_paths_stale: bool,
     peers: Peers,
-    /// The members that report a client that they cannot answer, each with the client's family and this node's interface to it.
+    /// The members that report a client they cannot reply to, each with the client's IP family and this node's interface to the client.
     unanswering: BTreeMap<SmolStr, (Family, u32)>,
     /// The previous agent's table. It is dropped after the first decision.
     adopted: Option<Adopted>,
     servers: BTreeMap<Server, Arc<Group>>,
-    /// The Services whose targets cannot carry them fairly.
+    /// The Services that fall back to NAT because their remaining targets would be overloaded.
     unsteered: BTreeSet<ObjectKey>,
-    /// How many servers have each group.
+    /// The number of virtual servers that use each group.
     users: BTreeMap<Arc<Group>, usize>,
-    /// The Services for whose groups there was no room.
+    /// The Services that are not steered because `MAX_GROUPS` was reached.
     over_limit: BTreeSet<ObjectKey>,
-    /// When a leaving node or a former owner of buckets may expire.
+    /// When each Service must be recomputed, for example because a draining node or a former bucket owner expires.
     deadlines: BTreeSet<(Instant, ObjectKey)>,
     dirty: BTreeSet<ObjectKey>,
 }
@@ -106,7 +106,7 @@ impl Desired {
         }
     }
 
-    /// Takes in the direct fronts of a Service, which may have none.
+    /// Records the virtual servers of a Service that use direct forwarding. `fronts` may be empty.
     pub(super) fn set(
         &mut self,
         key: &ObjectKey,
@@ -132,7 +132,7 @@ impl Desired {
         self.dirty.insert(key.clone());
     }
 
-    /// Notes the members that cannot answer a client that this node reaches. `lan_to` gives this node's interface to a client.
+    /// Records the members that cannot answer a client that this node reaches. `lan_to` gives this node's interface to a client.
     pub(super) fn set_ways_to_clients(&mut self, lan_to: impl Fn(IpAddr) -> Option<u32>) {
         let reports = self.lans.iter().flat_map(|lans| &lans.kept);
         let clients = reports.filter_map(|(node, kept)| Some((node, kept.unanswerable?)));
@@ -190,7 +190,7 @@ impl Desired {
             .collect()
     }
 
-    /// Decides again what has changed or is due. Returns the Services and the servers that this concerns.
+    /// Recomputes the groups of the Services that changed or reached a deadline. Returns the affected Services and virtual servers.
     pub(super) fn renew(&mut self, now: Instant) -> (BTreeSet<ObjectKey>, BTreeSet<Server>) {
         while self.next_deadline().is_some_and(|at| at <= now) {
             self.dirty
@@ -200,7 +200,7 @@ impl Desired {
         if !keys.is_empty() {
             keys.append(&mut self.over_limit);
         }
-        // All release first: a front may go from one Service to another.
+        // Release all old groups first, because a virtual server may move from one Service to another.
         let old = Vec::from_iter(
             keys.iter()
                 .filter_map(|key| self.services.remove_entry(key)),
@@ -322,7 +322,7 @@ impl Desired {
             .is_some_and(|group| !group.targets.contains_key(self.me()))
     }
 
-    /// `None`: the Service does not ask for direct forwarding.
+    /// The direct forwarding status of a Service, or `None` if the Service does not request direct forwarding.
     pub(super) fn status(&self, key: &ObjectKey) -> Option<&[DirectStatus]> {
         Some(&self.services.get(key)?.status)
     }

@@ -1,4 +1,4 @@
-//! The nodes of a virtual server, as one interface of this node reaches them, and the elements that say so. Pure.
+//! A group holds a virtual server's nodes as reached from one local interface. This module also builds its nftables elements. Pure.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::datapath::elements::{Item, item};
 use crate::linux::nft::rule::{Key, Value, Verdict};
 use crate::plan::FrontKey;
 
-/// A front, and the index of the interface on which its packets arrive.
+/// A virtual server, and the index of the interface on which its packets arrive.
 pub(super) type Server = (FrontKey, u32);
 
 /// Another node that may have flows.
@@ -20,14 +20,14 @@ pub(super) struct Other {
     pub(super) mac: [u8; 6],
     /// The buckets in which the node may have flows without being their target.
     pub(super) kept: Buckets,
-    /// It cannot be reached. It gets only the TCP segments and ICMP errors that no other node knows.
+    /// The node is unreachable. It gets only the TCP segments and ICMP errors that match no other node's flows.
     pub(super) has_failed: bool,
-    /// It is not asked about a new connection of a client with affinity. It should serve none, and without its agent it still would.
+    /// The node is not offered new connections from clients with affinity. It should serve none, but would while its agent is down.
     pub(super) gets_no_syn: bool,
 }
 
 impl Other {
-    /// The map that leads to it in a second chance.
+    /// The map that leads to this peer in a second chance (the search for the node that has a packet's flow).
     fn map(&self) -> &'static str {
         if self.has_failed || self.gets_no_syn {
             name::ASK_FAILED
@@ -37,7 +37,7 @@ impl Other {
     }
 }
 
-/// All that the rules need to know. The empty group steers nothing.
+/// The nodes and settings with which the rules steer a virtual server's packets. The empty group steers nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Group {
     /// The nodes that get new connections, with their weights. This node may be among them.
@@ -47,13 +47,13 @@ pub(super) struct Group {
     pub(super) mac: [u8; 6],
     /// This node has endpoints for new flows.
     pub(super) is_serving: bool,
-    /// A second chance visits all others, as in steering 1.
+    /// A packet of an unknown flow visits all other nodes, as in steering version 1.
     pub(super) visits_all: bool,
-    /// The client's address alone selects the bucket, and this chain records a client.
+    /// With session affinity, the chain that records a client. The client source IP alone then selects the bucket.
     pub(super) affinity: Option<&'static str>,
 }
 
-/// The elements of a group that has this number.
+/// The nftables elements of a group, keyed by the group's `number`.
 pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
     let (key, owners, mut all) = (Key::Number(number), owners(&group.targets), Vec::new());
     let of = |has_failed| {

@@ -1,4 +1,4 @@
-//! The kernel of the running machine for direct forwarding: one table, its probes, and the routes to clients.
+//! Linux kernel access for direct forwarding: the steering table, path probes, and routes to clients.
 
 pub(crate) mod probe;
 pub(crate) mod records;
@@ -16,20 +16,20 @@ use crate::linux::nft::Nft;
 use crate::meter::Meter;
 use probe::ProbeSocket;
 
-/// The table of one network namespace.
+/// The steering table and the probe socket of one network namespace.
 #[derive(Debug)]
 pub struct LinuxSteeringKernel {
     nft: Nft<NetlinkSocket>,
     probes: ProbeSocket,
 }
 
-/// Removes the table, if there is one.
+/// Removes the steering table, if there is one.
 pub async fn remove() -> Result<(), KernelError> {
     Nft::open(table())?.delete_if_present().await
 }
 
 impl LinuxSteeringKernel {
-    /// Fails if the kernel cannot steer. Loads its modules, and changes nothing else.
+    /// Opens the sockets, or fails if the kernel cannot steer. Loads the required kernel modules, and changes nothing else.
     pub async fn open(_meter: Meter) -> Result<Self, KernelError> {
         Nft::open(rules::probe())?.check().await?;
         Ok(Self {
@@ -47,7 +47,7 @@ impl LinuxSteeringKernel {
 /// The route of replies to a client, if they do not leave by the LAN on which its requests arrive.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WayBack {
-    /// `None`: there is no route.
+    /// The index of the route's output interface, or `None` if there is no route.
     pub(crate) interface: Option<u32>,
     pub(crate) fails_rp_filter: bool,
 }

@@ -1,9 +1,9 @@
-//! Direct forwarding: a step before either datapath, which steers a client's packet to a node with an endpoint.
+//! Direct forwarding (DSR): a step before either datapath, which steers a client's packet to a node with an endpoint.
 //! docs/design/steering.md has the design, and [`rules`] the rules.
 //!
-//! `paths` knows which members can be reached, and `targets` decides from that on the `group` of a virtual server. `desired` holds all
-//! groups, `record` turns them into operations, and `table` applies these. On the thread of `reviewer`, `review` finds the flows
-//! that this node keeps, and `replies` a client that it cannot answer.
+//! `paths` tracks which members are reachable, and `targets` uses that to choose a virtual server's `group`. `desired` holds all groups,
+//! `record` turns them into operations, and `table` applies the operations. On the `reviewer` thread, `review` finds the flows that this
+//! node keeps, and `replies` finds a client that this node cannot reply to.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -42,12 +42,12 @@ use group::Server;
 use kernel::probe::ProbeSocket;
 use table::SteeringTable;
 
-/// A datapath with that step before it. The datapath would masquerade what this node keeps without being a target. So it is programmed
-/// before the node becomes one, and after it has ceased to be one.
+/// A datapath with direct forwarding in front of it. The datapath would masquerade packets that this node keeps without being a target, so
+/// the datapath is programmed before the node becomes a target, and after the node stops being one.
 #[derive(Debug)]
 pub struct Steered<D> {
     datapath: D,
-    /// `None`: the kernel cannot steer.
+    /// The steering table, or `None` if the kernel cannot steer.
     table: Option<SteeringTable>,
     probes: Option<ProbeSocket>,
     probe_results: Option<mpsc::Sender<PathProbe>>,
@@ -65,7 +65,7 @@ fn now() -> Instant {
 }
 
 impl<D: Datapath> Steered<D> {
-    /// Changes nothing yet.
+    /// Wraps `datapath` without changing the kernel. Nothing is steered if `kernel` is `None`.
     pub fn new(datapath: D, kernel: Option<LinuxSteeringKernel>, config: &Config) -> Self {
         let (nft, probes) = kernel.map(LinuxSteeringKernel::into_parts).unzip();
         Self {
@@ -81,7 +81,7 @@ impl<D: Datapath> Steered<D> {
         }
     }
 
-    /// Also protects open connections while its tables or those of the datapath are flushed, from the first complete pass on.
+    /// Enables the flush guard from the first complete pass on. It protects open connections while ferrolb's nftables tables are flushed.
     pub(crate) fn with_flush_guard(mut self) -> Self {
         self.wants_flush_guard = true;
         self
@@ -136,7 +136,7 @@ impl<D: Datapath> Steered<D> {
         }
     }
 
-    /// The servers that may have changed.
+    /// Recomputes the desired groups, and returns the virtual servers that may have changed.
     fn renew(&mut self) -> BTreeSet<Server> {
         let (services, servers) = self.desired.renew(now());
         self.changed.extend(services);
@@ -151,7 +151,7 @@ impl<D: Datapath> Steered<D> {
                 && self.table.as_ref().is_some_and(was_target)
     }
 
-    /// Programs the servers that need not wait for the datapath and its clean-up of flows, and returns the others.
+    /// Steers the virtual servers that need not wait for the datapath and its conntrack cleanup, and returns the others.
     async fn steer_early(&mut self) -> BTreeSet<Server> {
         if !self.has_started {
             return BTreeSet::new();
@@ -168,14 +168,14 @@ impl<D: Datapath> Steered<D> {
             .renew()
             .into_iter()
             .partition(|server| self.can_precede_datapath(server));
-        // After an error, the second step reads the kernel and programs all servers.
+        // After an error, `steer` reads the kernel and programs all servers.
         if !early.is_empty() {
             self.sync(early).await;
         }
         rest
     }
 
-    /// Completes a pass of the datapath.
+    /// Steers the remaining virtual servers after the datapath's `pass`, and adds the result to that pass.
     async fn steer(
         &mut self,
         mut servers: BTreeSet<Server>,
@@ -195,7 +195,7 @@ impl<D: Datapath> Steered<D> {
         pass
     }
 
-    /// Returns whether the kernel took all of it.
+    /// Programs `servers` into the steering table. Returns whether the kernel accepted every change.
     async fn sync(&mut self, servers: BTreeSet<Server>) -> bool {
         let Some(table) = &mut self.table else {
             return true;
@@ -287,7 +287,7 @@ impl<D: Datapath> Datapath for Steered<D> {
                 .as_ref()
                 .and_then(|table| table.next_deadline(&self.desired)),
         ];
-        // If the kernel must be read first, the audit does what is due.
+        // If the kernel must be read first, the audit does the work that is due.
         let own = own.into_iter().flatten().filter(|_| !self.needs_resync());
         own.chain(self.datapath.next_deadline()).min()
     }

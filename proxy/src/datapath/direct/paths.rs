@@ -1,5 +1,5 @@
-//! Which members return this node's probes. That shows that the LAN carries steered packets both ways and that the member's kernel
-//! steers, whether or not its agent runs. Liveness comes from the peer table. Pure.
+//! Tracks which members return this node's probes. A returned probe shows that the LAN carries steered packets both ways and that the
+//! member's kernel steers, whether or not its agent runs. Liveness comes from the peer table. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -9,15 +9,16 @@ use ferrolb_api::forwarding::{Exclusion, Lans};
 use ferrolb_api::internal::{PeerState, Peers};
 use smol_str::SmolStr;
 
-/// A loss shows only when the next probe is due, so a path is lossy within two of these intervals and the retries.
+/// The normal probe interval. A loss shows only when the next probe is due, so detection takes up to two intervals plus the retries.
 const ROUTINE_INTERVAL: Duration = Duration::from_millis(600);
 /// The interval of probes after a lost one, and while a path is untried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A working path is lossy, and an untried path has failed, after so many lost probes in a row. They are counted and not timed, so a stall of this node is no failure.
+/// After this many consecutive lost probes, a working path is lossy and an untried path has failed. Probes are counted rather than timed,
+/// so a stall on this node causes no failure.
 const MAX_LOST_PROBES: u8 = 5;
 /// A lossy path fails after this time, unless its member is Suspect.
 pub(super) const MAX_LOSSY_TIME: Duration = Duration::from_secs(5);
-/// The most probes of one step, so that a large cluster does not flood its LAN.
+/// The maximum number of probes per step, so that a large cluster does not flood its LAN.
 const MAX_PROBES_PER_STEP: usize = 32;
 
 /// The index of an interface, and a MAC address on its LAN.
@@ -34,15 +35,15 @@ pub(super) enum State {
     Failed,
 }
 
-/// The way to a member over one interface.
+/// The layer 2 path to a member over one interface.
 #[derive(Debug)]
 pub(super) struct Path {
     mac: [u8; 6],
     state: State,
-    /// Whether the member returns probes. One with steering 1 does not, so only its agent tells whether it steers.
+    /// Whether the member returns probes. With steering version 1 it does not, so only its agent can report whether it steers.
     returns_packets: bool,
     is_current: bool,
-    /// Probes since the last one that came back.
+    /// The number of probes sent since the last one returned.
     sent: u8,
     /// The member was Up when the last probe was sent, so that probe may have returned before a failure.
     was_up: bool,
@@ -85,7 +86,7 @@ impl Paths {
             .map(|((interface, node), path)| (*interface, node, path))
     }
 
-    /// Rebuilds the paths from the LANs. A member that is not heard keeps its MAC address, or gets that from the previous agent's table.
+    /// Rebuilds the paths from the LANs. A silent member keeps its last MAC address, or gets the one in the previous agent's table.
     pub(super) fn set_lans(
         &mut self,
         lans: &Lans,
@@ -169,8 +170,8 @@ impl Paths {
         )
     }
 
-    /// Takes in how many probes have come back from each station. Returns the probes to send on these interfaces, and whether a state
-    /// has changed.
+    /// Updates the paths from the number of probes that each station returned. Returns the probes to send on the `used` interfaces, and
+    /// whether any path changed state.
     pub(super) fn step(
         &mut self,
         counts: &BTreeMap<Station, u64>,

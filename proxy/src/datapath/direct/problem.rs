@@ -1,4 +1,4 @@
-//! Why a Service does not get the direct forwarding that it asks for. Pure.
+//! Reports why a Service does not get the direct forwarding that it asks for. Pure.
 
 use ferrolb_api::ObjectKey;
 use ferrolb_api::forwarding::{DirectStatus, Exclusion};

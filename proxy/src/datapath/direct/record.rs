@@ -1,4 +1,4 @@
-//! The record of the table's elements, and the operations that change them. Pure.
+//! The record of the steering table's elements, and the operations that change them. Pure.
 //!
 //! A method that returns operations has recorded them already. If the kernel refuses one, the record must be replaced.
 
@@ -32,7 +32,7 @@ const GROUP_SETS: [&str; 6] = [
 /// The maps whose keys begin with the number of a group and a bucket.
 const BUCKET_MAPS: [&str; 3] = [name::BUCKETS, name::ASK, name::ASK_FAILED];
 
-/// What an agent finds in the kernel when it starts.
+/// The steering table that the previous agent left in the kernel.
 #[derive(Debug, Default)]
 pub(super) struct Adopted {
     record: Record,
@@ -61,7 +61,7 @@ impl Adopted {
         }
     }
 
-    /// The MAC address of a member with steering 2.
+    /// The MAC address that the previous agent stored for a member with steering version 2.
     pub(super) fn mac(&self, interface: u32, node: &str) -> Option<[u8; 6]> {
         match self
             .record
@@ -98,7 +98,7 @@ fn path_key(interface: u32, node: &str) -> [Key; 2] {
     ]
 }
 
-/// The TTL of a packet after its first hop. It skips the values that steering 1 uses as marks.
+/// The TTL of a packet after its first hop. It skips the values that steering version 1 uses as marks.
 fn lowered(ttl: u8) -> u8 {
     match ttl.abs_diff(SECOND_CHANCE_TTL) <= 2 {
         true => SECOND_CHANCE_TTL - 3,
@@ -109,7 +109,7 @@ fn lowered(ttl: u8) -> u8 {
 #[derive(Debug, Default)]
 pub(super) struct Record {
     held: Observed,
-    /// The groups by their numbers. `None`: it was read from the kernel, and no server has asked for it yet.
+    /// The groups by number. `None` marks a group that was read from the kernel and that no virtual server has requested yet.
     groups: BTreeMap<u32, Option<Arc<Group>>>,
 }
 
@@ -217,7 +217,7 @@ impl Record {
         self.number(server).and_then(serving).is_some()
     }
 
-    /// Sets what belongs to no server.
+    /// Sets the elements that belong to no virtual server: interfaces, members, paths and the TTL map.
     pub(super) fn set_lans(&mut self, lans: &Lans, paths: &Paths) -> Vec<Op> {
         let all = lans.interfaces.iter();
         let own = all.clone().flat_map(device_elements);
@@ -257,7 +257,7 @@ impl Record {
         )
     }
 
-    /// Gives a group a number and its elements. The number is a hash, so after a restart they are there already.
+    /// Assigns a group its number and adds its elements. The number is a hash, so the elements already exist after a restart.
     pub(super) fn add_group(&mut self, group: &Arc<Group>, me: &str) -> (u32, Vec<Op>) {
         let mut number = BuildHasherDefault::<DefaultHasher>::new().hash_one(group) as u32;
         loop {
@@ -296,7 +296,7 @@ impl Record {
             .collect()
     }
 
-    /// Lets a server use a group, or removes it. One that `is_retired` steers no new connection.
+    /// Points a virtual server at group `number`, or removes the server if that is `None`. A retired server steers no new connections.
     pub(super) fn set_server(
         &mut self,
         server: Server,
@@ -323,7 +323,7 @@ impl Record {
         self.replace(&old, new)
     }
 
-    /// The numbers of the groups that no server has.
+    /// The numbers of the groups that no virtual server uses.
     pub(super) fn unused_groups(&self) -> Vec<u32> {
         let used = BTreeSet::from_iter(
             self.servers()

@@ -1,4 +1,4 @@
-//! What follows from conntrack's entries: which flows this node keeps in the buckets of others, and which records must change. Pure.
+//! Derives from conntrack entries which flows this node keeps in other nodes' buckets, and which flow records must change. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,15 +16,15 @@ use super::rules::{BUCKETS, TCP_UNCONFIRMED_TIMEOUT};
 use crate::linux::conntrack::{Entry, Phase};
 use crate::plan::FrontKey;
 
-/// After so many seconds without a packet, a connection's record is extended.
+/// After this many seconds without a packet, a connection's record is extended.
 pub(super) const MIN_IDLE_SECONDS: u32 = TCP_UNCONFIRMED_TIMEOUT / 6;
-/// How much later than its review's beginning an entry may be listed.
+/// The maximum delay between the start of a review and the dump of a conntrack entry.
 const MAX_LISTING_SECONDS: u32 = 30;
 
-/// For each steered front: this node's buckets, and whether the client's address alone selects one.
+/// For each steered virtual server: this node's buckets, and whether the client source IP alone selects the bucket.
 pub(super) type Owned = BTreeMap<FrontKey, (Buckets, bool)>;
 
-/// This node's buckets for each front. If a front is on several LANs, the LAN with the most targets counts.
+/// This node's buckets for each virtual server. For a server on several LANs, the LAN with the most targets is used.
 pub(super) fn owned(servers: &BTreeMap<Server, Arc<Group>>, me: &str) -> Owned {
     let (mut assignments, mut all) = (Assignments::default(), Vec::from_iter(servers));
     all.sort_by_key(|(_, group)| group.targets.len());
@@ -38,16 +38,16 @@ pub(super) fn owned(servers: &BTreeMap<Server, Arc<Group>>, me: &str) -> Owned {
     all.into_iter().map(own).collect()
 }
 
-/// Tells by its timeout whether a connection has become idle lately.
+/// Detects connections that recently became idle, from their remaining conntrack timeout.
 #[derive(Debug)]
 pub(super) struct NewlyIdle {
-    /// The timeout that a packet gives to an entry, in seconds.
+    /// The conntrack timeout that each packet resets an entry to, in seconds.
     timeout: u32,
     idle_seconds: RangeInclusive<u32>,
 }
 
 impl NewlyIdle {
-    /// `since`: how long ago the records of all idle connections were extended, if ever.
+    /// `timeout` is conntrack's TCP timeout in seconds. `since` is the time since all idle connections' records were extended, if ever.
     pub(super) fn new(timeout: u32, since: Option<Duration>) -> Self {
         let since = since
             .and_then(|since| since.as_secs().try_into().ok())
@@ -59,7 +59,7 @@ impl NewlyIdle {
         }
     }
 
-    /// An entry from before the timeout was lowered may be of any age.
+    /// Whether the connection recently became idle. An entry from before the timeout was lowered may be of any age.
     fn contains(&self, entry: &Entry) -> bool {
         self.idle_seconds
             .contains(&self.timeout.checked_sub(entry.expires).unwrap_or(u32::MAX))
@@ -87,7 +87,7 @@ fn foreign_bucket(owned: &Owned, (front, client): Connection) -> Option<usize> {
 }
 
 impl Review {
-    /// Takes in an entry. `is_outside`: whether the packets of a client pass the rules.
+    /// Adds a conntrack entry to the review. `is_outside` returns whether a client's packets pass through the steering rules.
     pub(super) fn add(
         &mut self,
         entry: &Entry,
@@ -122,7 +122,7 @@ impl Review {
         self.keep(connection, owned);
     }
 
-    /// Takes in a flow or a client with affinity that this node serves.
+    /// Marks the bucket of a locally served flow or affinity client as kept, unless this node owns the bucket.
     pub(super) fn keep(&mut self, connection: Connection, owned: &Owned) {
         if let Some(bucket) = foreign_bucket(owned, connection) {
             self.kept.servers |= server_bit(connection.0);
@@ -148,7 +148,7 @@ impl Review {
         ]
     }
 
-    /// Reports all foreign buckets of fronts with affinity as kept. It is for when there are too many clients to list.
+    /// Marks all other nodes' buckets as kept for virtual servers with affinity. Used when there are too many clients to list.
     pub(super) fn keep_all_clients(&mut self, owned: &Owned) {
         for (front, (own, _)) in owned.iter().filter(|(_, (_, has_affinity))| *has_affinity) {
             for bucket in (0..BUCKETS as usize).filter(|bucket| !own.contains(*bucket)) {

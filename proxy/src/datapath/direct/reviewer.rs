@@ -1,4 +1,4 @@
-//! The thread that keeps the records in step with conntrack, and tells the members which flows this node keeps.
+//! The thread that syncs the flow records with conntrack, and reports to the members which flows this node keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -35,16 +35,16 @@ const INTERVAL_PER_ENTRY: Duration = Duration::from_millis(2);
 const EXTENSION_INTERVAL: Duration = Duration::from_secs(MIN_IDLE_SECONDS as u64);
 /// How many records of a set are read to find clients that never reach conntrack.
 const MAX_SAMPLED_RECORDS: usize = 256;
-/// How many records are read of a set whose content cannot be derived from conntrack.
+/// The maximum number of records read from a set whose content cannot be derived from conntrack.
 const MAX_LISTED_RECORDS: usize = 32_768;
 
-/// What the loop and the thread tell each other.
+/// The state shared between the sync loop and the reviewer thread.
 #[derive(Debug, Default)]
 struct Shared {
     servers: BTreeMap<Server, Arc<Group>>,
     lans: Arc<Lans>,
     has_moved: bool,
-    /// The fronts whose connections need records, and those for which the thread is making them.
+    /// The virtual servers whose open connections need flow records. They move to `adopting` while the thread creates the records.
     to_adopt: BTreeSet<FrontKey>,
     adopting: BTreeSet<FrontKey>,
     to_forget: BTreeSet<FrontKey>,
@@ -53,7 +53,7 @@ struct Shared {
     most_records: u32,
 }
 
-/// The handle of the thread.
+/// A handle to the thread that syncs the flow records with conntrack.
 #[derive(Debug)]
 pub(super) struct Reviewer {
     shared: Arc<Mutex<Shared>>,
@@ -83,7 +83,7 @@ impl Reviewer {
         Ok(Self { shared, worker })
     }
 
-    /// Takes in the servers that may have changed.
+    /// Passes the groups of the `touched` virtual servers to the thread, and wakes the thread if buckets have moved.
     pub(super) fn follow(&self, desired: &Desired, touched: &BTreeSet<Server>) {
         let mut shared = lock(&self.shared);
         shared.lans = desired.lans().cloned().unwrap_or_default();
@@ -101,7 +101,7 @@ impl Reviewer {
         }
     }
 
-    /// Makes sure that the members have a report. They would take a node without one for a node with steering 1.
+    /// Ensures that a report of kept flows is published. Members assume that a node without a report uses steering version 1.
     pub(super) async fn report_once(&self) {
         let lacks_report = |members: &&watch::Sender<Option<KeptFlows>>| members.borrow().is_none();
         if lock(&self.shared)
@@ -116,7 +116,7 @@ impl Reviewer {
         }
     }
 
-    /// Asks the thread to record the open connections of these fronts. On a busy node, this returns before it is done.
+    /// Asks the thread to record the open connections of these virtual servers. On a busy node, returns before the thread is done.
     pub(super) async fn adopt(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_adopt.extend(fronts);
@@ -129,7 +129,7 @@ impl Reviewer {
         shared.to_adopt.contains(front) || shared.adopting.contains(front)
     }
 
-    /// Asks the thread to remove the records of UDP flows and of clients with affinity at these fronts.
+    /// Asks the thread to remove the records of UDP flows and of clients with affinity at these virtual servers.
     pub(super) fn forget_clients(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_forget.extend(fronts);
@@ -157,7 +157,7 @@ struct Thread {
     records: Records,
     /// This node's buckets at the last review.
     owned: Owned,
-    /// Every front that was ever steered, because its records outlast the steering.
+    /// Every virtual server that was ever steered, because flow records remain after steering ends.
     recorded: BTreeSet<FrontKey>,
     replies: Replies,
     /// A client that this node cannot answer, and the interface of its route. Only a change of that route clears it: the node is no target
@@ -198,7 +198,7 @@ impl Thread {
                 tracing::warn!(%error, "the flows of direct forwarding could not be compared with conntrack");
                 (KeptFlows::ALL, 0)
             });
-            // Members that have not followed a move yet still send new flows here, so the second review must not be late.
+            // Members that have not applied a bucket move yet still send new flows here, so the second review must not be late.
             let follows_move = due == Some(earliest);
             let prolongation = (INTERVAL_PER_ENTRY * entries).min(EXTENSION_INTERVAL);
             let interval = match kept.servers {
@@ -264,7 +264,7 @@ impl Thread {
         Ok(())
     }
 
-    /// Removes the records of the TCP connections that conntrack has forgotten. The rules see no reset of a server.
+    /// Removes the records of TCP connections whose conntrack entries were destroyed. The rules never see a server's RST.
     async fn remove_ended(&mut self) -> Result<(), Error> {
         let mut destroyed = Connections::default();
         self.ended.collect(|entry| {
@@ -284,7 +284,7 @@ impl Thread {
             .await
     }
 
-    /// Returns the kept flows, and how many entries were listed.
+    /// Syncs the flow records with conntrack. Returns the kept flows and the number of conntrack entries dumped.
     async fn review(&mut self) -> Result<(KeptFlows, u32), Error> {
         let lans = Arc::clone(&lock(&self.shared).lans);
         let servers = lock(&self.shared).servers.clone();
@@ -321,7 +321,7 @@ impl Thread {
         Ok((review.kept(), entries))
     }
 
-    /// Reads what conntrack does not know: the clients with affinity, and some flows that may never have reached it.
+    /// Reads the records that conntrack cannot supply: clients with affinity, and a sample of flows that may never have reached conntrack.
     async fn read_records(&mut self, review: &mut Review) -> Result<(), Error> {
         let names = |set: Set| BTreeSet::from_iter(self.owned.keys().map(|front| set.name(*front)));
         for name in names(Set::Clients) {
@@ -359,7 +359,7 @@ impl Thread {
     }
 }
 
-/// Visits the entries at these fronts. Returns the cost of the listings in entries.
+/// Visits the conntrack entries of these virtual servers. Returns the number of entries dumped, as a measure of cost.
 ///
 /// The dumps are private, because this thread also adopts connections and deletes records, which must not wait for other users.
 async fn list(

@@ -20,12 +20,12 @@ use headers::{HEADERS, Headers};
 pub const TABLE: &str = "ferrolb_direct";
 /// How many buckets a group has.
 pub const BUCKETS: u32 = 1024;
-/// The number of a group without elements. With it, this node takes every packet, and records the flows that begin.
+/// The number of a group without elements. With this group, the node accepts every packet and records new flows.
 pub(crate) const NO_GROUP: u32 = 0;
-/// The TTL of a packet that has its second chance in steering 1.
+/// The TTL that marks a second chance (the search for the node that has a packet's flow) in steering version 1.
 pub const SECOND_CHANCE_TTL: u8 = 8;
 
-/// The TTLs that mark a packet. With none of them could a client's packet reach a pod on another node.
+/// The TTL values used as packet marks. They are too low for a client's packet to reach a pod on another node.
 pub(crate) mod ttl {
     /// The receiver serves the packet if it knows the flow, and otherwise returns it.
     pub(crate) const ASKED: u32 = 0;
@@ -37,11 +37,11 @@ pub(crate) mod ttl {
     pub(crate) const RESTORED: u32 = 72;
 }
 
-/// The sources of probes, which no host has (RFC 7600, RFC 6666).
+/// The source IPs of path probes, which no host uses (RFC 7600, RFC 6666).
 pub(crate) const PROBE_SOURCE_4: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 pub(crate) const PROBE_SOURCE_6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1);
 
-/// The most elements of a set that rules fill.
+/// The maximum size of a dynamic set, which the rules fill.
 pub(crate) const MAX_RECORDS: u32 = 1 << 20;
 /// The longest timeout of an idle TCP connection's record, in seconds. It is conntrack's default.
 pub const TCP_TIMEOUT: u32 = 5 * 24 * 3600;
@@ -68,7 +68,7 @@ pub fn table() -> Table {
     }
 }
 
-/// A small table that needs the same modules.
+/// A small table that tests for the kernel modules that the steering table needs.
 pub fn probe() -> Table {
     Table {
         name: "ferrolb_check",

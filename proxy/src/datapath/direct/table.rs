@@ -1,4 +1,4 @@
-//! Brings the table in the kernel to the desired state, in an order that loses no connection.
+//! Brings the steering table in the kernel to the desired state, in an order that loses no connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ use crate::reconciler::{Reconciler, Resync};
 
 /// How soon after a change unused groups are removed. That is done in a later transaction, because a packet may still carry their number.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
-/// How often a server that waits for its records is looked at.
+/// How often to check whether a postponed virtual server's open connections have been recorded.
 const ADOPTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct SteeringTable<S = NetlinkSocket> {
     table: Reconciler<Nft<S>, Record>,
     /// The LANs for which the rules were written, and the indexes of their interfaces.
     hooked: Option<(Arc<Lans>, BTreeSet<u32>)>,
-    /// The servers that only steer their open connections, and until when.
+    /// The removed virtual servers that still steer their open connections, each with its drain deadline.
     retired: BTreeMap<Server, Instant>,
     next_removal: Option<Instant>,
     /// The rules were written, and the elements for the LANs have not followed yet.
@@ -82,7 +82,7 @@ impl<S: Socket> SteeringTable<S> {
         Ok(Adopted::new(self.table.record().held().clone()))
     }
 
-    /// After an error there is none: the next audit tries again.
+    /// When the table next has timed work. `None` after an error, because the next audit retries.
     pub(super) fn next_deadline(&self, desired: &Desired) -> Option<Instant> {
         self.retired
             .values()
@@ -162,7 +162,7 @@ impl<S: Socket> SteeringTable<S> {
         self.table.problems().chain(usage)
     }
 
-    /// Programs these servers, and what is due. `local` has the addresses that the datapath serves. Returns whether that succeeded.
+    /// Programs the `touched` virtual servers and any work that is due. `local` has the datapath's VIPs. Returns whether that succeeded.
     pub(super) async fn sync(
         &mut self,
         desired: &Desired,
@@ -281,7 +281,7 @@ impl<S: Socket> SteeringTable<S> {
         self.table.commit(&ops).await
     }
 
-    /// Removes servers. The TCP connections of an address that is still served get some time first.
+    /// Removes virtual servers. TCP connections to a VIP that is still served get the drain period first.
     async fn retire(
         &mut self,
         gone: &[Server],
@@ -300,7 +300,7 @@ impl<S: Socket> SteeringTable<S> {
         self.table.commit(&ops).await
     }
 
-    /// Writes the rules, unless they are right for these LANs and servers.
+    /// Writes the rules and attaches them to the LAN interfaces, unless they already match these LANs and virtual servers.
     async fn hook(
         &mut self,
         lans: &Arc<Lans>,
@@ -316,7 +316,7 @@ impl<S: Socket> SteeringTable<S> {
         let all = desired.servers().keys().chain(self.retired.keys());
         let indexes = BTreeSet::from_iter(all.map(|(_, index)| *index));
         let devices = used_devices(lans, &indexes);
-        // Most changes of the LANs are news of members, which concern no rule.
+        // Most LAN changes are member updates, which affect no rule.
         let before = self.hooked.as_ref();
         if before.is_none_or(|(lans, indexes)| used_devices(lans, indexes) != devices) {
             let names = devices.into_values().map(str::to_owned).collect();
@@ -385,7 +385,7 @@ impl<S: Socket> SteeringTable<S> {
             }
         }
         self.table.commit(&ops).await?;
-        // They go to other nodes now, and must not come back with the next pod here.
+        // These clients go to other nodes now, and must not return when the next pod starts here.
         if let Some(reviewer) = &self.reviewer {
             reviewer.forget_clients(given_up);
         }
@@ -413,7 +413,7 @@ impl<S: Socket> SteeringTable<S> {
         {
             let now = [steered, retried];
             let before = std::mem::replace(&mut self.counted, now);
-            // A counter begins anew with its rule.
+            // A counter restarts from zero when its rule is rewritten.
             self.meter
                 .steered([0, 1].map(|i| now[i].checked_sub(before[i]).unwrap_or(now[i])));
         }

@@ -1,4 +1,4 @@
-//! The targets of one virtual server on one LAN, and the nodes that have had its buckets lately. Pure.
+//! Chooses the target nodes of one virtual server on one LAN, and tracks the recent owners of its buckets. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -20,13 +20,13 @@ use crate::plan::{DNS, FrontKey};
 
 /// How long a node may take to report the flows that it keeps in the buckets that it has lost.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
-/// The most former targets of the average bucket, since each takes a map element. With more, a second chance visits all nodes instead.
+/// The limit on the average number of former targets per bucket, since each takes a map element. Above it, a flow search visits all nodes.
 const MAX_FORMER_TARGETS: u32 = 8;
-/// The targets carry a Service fairly if each gets at most so many percent of what it would get with nat.
+/// The highest fair load on a target, as a percentage of the load that it would get with NAT.
 const MAX_LOAD_PERCENT: u64 = 150;
-/// For so long they may carry it unfairly. A node that starts or comes back is a target by then.
+/// How long targets may exceed `MAX_LOAD_PERCENT` before the fallback to NAT. A starting or recovering node is a target by then.
 pub(super) const MAX_UNFAIR_TIME: Duration = Duration::from_secs(2);
-/// A node keeps its UDP flows and affinities for this long after its endpoints have changed without its agent.
+/// A node keeps its UDP flows and affinities for this long after its endpoints have changed while its agent is down.
 pub(super) const MAX_OUTDATED_TIME: Duration = Duration::from_secs(5);
 
 /// The inputs of a decision that all virtual servers share.
@@ -38,7 +38,7 @@ pub(super) struct Context<'a> {
     pub(super) unanswering: &'a BTreeMap<SmolStr, (Family, u32)>,
     pub(super) adopted: &'a Adopted,
     pub(super) assignments: &'a mut Assignments,
-    /// This agent has decided nothing yet, so it does not know what has changed lately.
+    /// Whether this is the agent's first decision, so that recent changes are unknown.
     pub(super) is_first: bool,
     pub(super) now: Instant,
 }
@@ -50,7 +50,7 @@ fn has_hidden_sessions(((_, port, protocol), direct): (FrontKey, &Direct)) -> bo
 }
 
 impl Context<'_> {
-    /// The state of a node's endpoints, as far as a virtual server may act on it.
+    /// The liveness of a node's endpoints. Suspect counts as Up for a virtual server whose sessions would otherwise move irreversibly.
     fn liveness(&self, node: &str, server: (FrontKey, &Direct)) -> PeerState {
         match self.peers.get(node).map(|peer| peer.endpoints) {
             Some(PeerState::Suspect) if has_hidden_sessions(server) => PeerState::Up,
@@ -58,7 +58,7 @@ impl Context<'_> {
         }
     }
 
-    /// Whether a node in a better state has endpoints. The last nodes with endpoints are never excluded.
+    /// Whether `node` is excluded because a healthier node has endpoints. The last nodes with endpoints are never excluded.
     fn is_left_out(&self, node: &str, server: (FrontKey, &Direct)) -> bool {
         let state = self.liveness(node, server);
         let is_better =
@@ -80,24 +80,24 @@ pub(super) struct Targets {
     programmed: BTreeMap<SmolStr, u64>,
     /// The nodes whose kernels have missed a change of their endpoints, and until when they keep their sessions.
     outdated: BTreeMap<SmolStr, Instant>,
-    /// The buckets that nodes have had, and until when their own reports may lack them.
+    /// The buckets that each node previously owned, and until when the node's own report of kept flows may omit them.
     former: BTreeMap<SmolStr, (Buckets, Instant)>,
     /// The nodes with endpoints that were unreachable at the last decision.
     unreachable: BTreeSet<SmolStr>,
-    /// When nat takes over from targets that carry too much.
+    /// When the virtual server falls back to NAT because its targets are overloaded.
     falls_back_at: Option<Instant>,
 }
 
 pub(super) struct Decision {
     pub(super) group: Group,
-    /// The nodes that are kept from being targets.
+    /// The nodes that are excluded as targets, each with the reason.
     pub(super) excluded: BTreeMap<SmolStr, Exclusion>,
-    /// The remaining targets cannot carry the Service fairly, so it is served with nat.
+    /// The remaining targets would be overloaded, so the Service falls back to NAT.
     pub(super) falls_back: bool,
 }
 
 impl Targets {
-    /// When a former owner may expire, or nat take over.
+    /// The next time at which a former bucket owner or an outdated node expires, or the fallback to NAT begins.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         self.former
             .values()
@@ -108,7 +108,7 @@ impl Targets {
             .min()
     }
 
-    /// Why another node with endpoints is no target. One whose agent is away stays a target while its kernel has the right endpoints.
+    /// Why a peer with endpoints is not a target. A peer whose agent is down stays a target while its kernel has the right endpoints.
     fn exclusion(
         &mut self,
         node: &SmolStr,
@@ -150,7 +150,7 @@ impl Targets {
         }
     }
 
-    /// `leaving` are the nodes that had endpoints a short time ago.
+    /// Chooses the group of a virtual server on `lan`. `leaving` has the nodes that recently had endpoints.
     pub(super) fn decide(
         &mut self,
         (front, direct): (FrontKey, &Direct),
@@ -171,7 +171,7 @@ impl Targets {
                 .flatten()
             {
                 excluded.insert(node.clone(), why);
-                // With nat, a node that is down would serve nobody either.
+                // With NAT, a node that is down would serve nobody either.
                 let is_down = why == Exclusion::Silent && state != Some(State::Works)
                     || matches!(state, Some(State::Lossy { .. }))
                     || cx.is_left_out(node, server);
@@ -183,7 +183,7 @@ impl Targets {
                 }
             }
         }
-        // Under Local, nat would use even fewer nodes.
+        // With `externalTrafficPolicy: Local`, NAT would use even fewer nodes.
         let is_unfair = !direct.is_local && (carried + missing) * 100 > carried * MAX_LOAD_PERCENT;
         let falls_back = self.falls_back(is_unfair, &excluded, cx.now);
         weights.retain(|_, _| !falls_back);
@@ -223,7 +223,7 @@ impl Targets {
                 // The node's connections now reach a target, which resets them.
                 continue;
             }
-            // A flow of UDP stays only with an endpoint that serves.
+            // A UDP flow stays on a node only while that node has a serving endpoint.
             let serves = has_endpoints
                 && (!excluded.contains_key(*node)
                     || self.outdated.contains_key(*node) && has_hidden_sessions(server));
@@ -256,7 +256,7 @@ impl Targets {
         }
     }
 
-    /// Waits a little if a node may be about to become a target.
+    /// Whether to fall back to NAT now. The fallback is delayed if an excluded node may be about to become a target.
     fn falls_back(
         &mut self,
         is_unfair: bool,
@@ -277,8 +277,8 @@ impl Targets {
         now >= *self.falls_back_at.get_or_insert(now + delay)
     }
 
-    /// Reconstructs the former targets after a start: those in the previous agent's table, and those that the buckets have without this
-    /// node.
+    /// Reconstructs the former targets after a start: the targets in the previous agent's table, and the bucket owners as computed without
+    /// this node.
     fn recall(&mut self, (front, direct): (FrontKey, &Direct), lan: &Lan, cx: &mut Context<'_>) {
         let paths = cx
             .paths
@@ -322,7 +322,8 @@ impl Targets {
         }
     }
 
-    /// A node beyond a split may serve the clients of all buckets, and can report them only some time after its return.
+    /// Marks unreachable nodes as former owners of all buckets. A partitioned node may serve any client, and can report its flows only some
+    /// time after it returns.
     fn remember_unreachable(&mut self, (front, direct): (FrontKey, &Direct), cx: &Context<'_>) {
         let before = std::mem::take(&mut self.unreachable);
         for node in direct.nodes.keys() {

@@ -33,7 +33,7 @@ mod repair;
 
 const DRAIN: Duration = Duration::from_secs(30);
 
-/// Nodes `a`, `b` and so on.
+/// Assigns these weights to the nodes `a`, `b` and so on.
 fn weights(all: &[u32]) -> BTreeMap<SmolStr, u32> {
     ('a'..)
         .map(|c| SmolStr::from_iter([c]))
@@ -121,7 +121,7 @@ impl Node {
         node
     }
 
-    /// It has run for long.
+    /// A node that has run long enough for its former targets to expire.
     fn new(protocol: Protocol, nodes: &[u32]) -> Self {
         let mut node = Self::start(protocol, lans(), Adopted::default(), nodes);
         node.wait(MAX_REPORT_DELAY * 2);
@@ -171,7 +171,7 @@ impl Node {
         all.filter(|(set, _)| *set == name).map(pair).collect()
     }
 
-    /// Whom an unknown packet of each bucket asks, in order. Nodes that have failed are in capitals.
+    /// For each bucket, the nodes searched for an unknown flow, in order. Failed nodes are in capitals.
     fn asked(&self) -> Vec<String> {
         let (working, failed) = (self.map(name::ASK), self.map(name::ASK_FAILED));
         let of = |bucket| {
@@ -202,7 +202,7 @@ impl Node {
             .unwrap_or_default()
     }
 
-    /// Returns how many operations that takes.
+    /// Writes the node's desired state to `record`, and returns the number of operations.
     fn write(&self, record: &mut Record) -> usize {
         let (server, group) = self.desired.servers().iter().next().unwrap();
         let (number, ops) = record.add_group(group, "a");
@@ -217,7 +217,7 @@ impl Node {
 #[test]
 fn a_client_cannot_be_answered_if_its_route_leaves_the_lan_and_only_loses_connections() {
     use Phase::{HalfOpen, Open, Unanswered};
-    // The clients .1 and .2 are behind another interface, .3 and .4 behind one that rp_filter minds, and .9 on the LAN.
+    // The clients .1 and .2 are behind another interface, .3 and .4 behind one that fails rp_filter, and .9 on the LAN.
     let way_back = |_, client: IpAddr| match client.to_string().rsplit('.').next() {
         Some("9") => None,
         last => Some(WayBack {

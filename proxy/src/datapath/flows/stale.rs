@@ -1,4 +1,4 @@
-//! Which conntrack entries are still to be deleted. Pure. The loop changes this while a search is under way, so each entry is judged by
+//! Tracks which conntrack entries must still be deleted. Pure. The sync loop updates this state during a search, so each entry is judged by
 //! the latest plan.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,8 @@ use crate::plan::FrontKey;
 
 /// The pause before a deletion that failed is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The least pause after a search of TCP, for each entry of the table. The kernel walks them all, and while none passes the filter, its
-/// processor handles no packets (`ctnetlink_dump_table`).
+/// The minimum pause after a TCP search, per conntrack entry. The kernel walks all entries, and while none matches the filter, that CPU
+/// handles no packets (`ctnetlink_dump_table`).
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(50);
 
 /// Which flows of UDP or SCTP to a virtual server may stay. By default, none.
@@ -44,12 +44,12 @@ impl Allowed {
 /// Which TCP connections to an endpoint end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::datapath) enum Ending {
-    /// Those that were never answered, or were reset.
+    /// Connections that were never answered, or were reset.
     Attempts,
     All,
 }
 
-/// The addresses and ports whose entries of one protocol are listed.
+/// One conntrack search: the protocol and the virtual servers whose entries are dumped.
 #[derive(Debug)]
 pub(super) struct Search {
     pub(super) protocol: Protocol,
@@ -84,7 +84,7 @@ impl StaleEntries {
         self.allowed.insert(front, allowed.clone());
     }
 
-    /// Asks for a search of a virtual server's entries.
+    /// Schedules a search of a virtual server's conntrack entries.
     pub(super) fn check(&mut self, (addr, port, protocol): FrontKey) {
         self.due
             .entry(protocol)
@@ -97,7 +97,7 @@ impl StaleEntries {
         self.check(front);
     }
 
-    /// Cancels the endings that no longer apply, because their endpoints are back.
+    /// Cancels the scheduled TCP deletions that no longer apply, because their endpoints are back.
     pub(super) fn retain_endings(
         &mut self,
         applies: impl Fn(FrontKey, SocketAddr, Ending) -> bool,

@@ -1,4 +1,4 @@
-//! Compares the record of what the kernel holds with what a Service needs, after operations have been applied.
+//! Compares the recorded kernel state with a Service's desired state, after operations have been applied.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::datapath::kernel::Observed;
 use crate::linux::ipvs::{Reals, VirtualServer};
 use crate::linux::nft::rule::Family;
 
-/// Lets the record share the real servers of virtual servers that are as they should be. Each
-/// endpoint is then in memory once, however many addresses and ports its Service has.
+/// Makes the record share its real server lists with the desired state where they are equal. Each endpoint is then in memory once, however
+/// many IPs and ports its Service has.
 pub fn share(held: &mut Observed, lowered: &Lowered, touched: &Touched) {
     for id in &touched.servers {
         if let (Some((_, reals)), Some(wanted)) = (held.servers.get_mut(id), lowered.server(id))
@@ -22,7 +22,7 @@ pub fn share(held: &mut Observed, lowered: &Lowered, touched: &Touched) {
     }
 }
 
-/// Whether the addresses of a Service are local, and its virtual servers exist and `fit`. `only`: in this family.
+/// Whether a Service's IPs are local, and its virtual servers exist and satisfy `fit`. `only` restricts the check to one family.
 fn has_servers(
     held: &Observed,
     service: &LoweredService,
@@ -48,7 +48,7 @@ pub fn stands(held: &Observed, service: &LoweredService) -> bool {
     stands_in(held, service, None)
 }
 
-/// The same, if `only` one family counts.
+/// Like `stands`, restricted to the IP family in `only`, if any.
 pub(super) fn stands_in(held: &Observed, service: &LoweredService, only: Option<Family>) -> bool {
     has_servers(held, service, only, |Wanted { reals, .. }, (_, held)| {
         reals.is_empty() || reals.keys().any(|addr| held.contains_key(addr))
@@ -60,7 +60,7 @@ pub fn holds(held: &Observed, service: &LoweredService) -> bool {
     holds_in(held, service, None)
 }
 
-/// The same, if `only` one family counts. All elements do, because they change in one transaction.
+/// Like `holds`, restricted to the IP family in `only`. Elements of both families are checked, because they change in one transaction.
 pub(super) fn holds_in(held: &Observed, service: &LoweredService, only: Option<Family>) -> bool {
     let elements = |(set, element): &(&'static str, _)| {
         held.elements.get(set).is_some_and(|e| e.contains(element))

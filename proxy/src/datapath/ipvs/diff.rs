@@ -1,4 +1,4 @@
-//! From what the kernel holds to what it should hold: an ordered list of operations, empty if nothing differs.
+//! Computes the ordered operations that bring the kernel to the desired IPVS state. The list is empty if nothing differs.
 //!
 //! The order ensures that every packet takes the old or the new path, or is refused cleanly. No packet reaches a host socket, or
 //! an endpoint that does not fit its masquerade class:
@@ -11,8 +11,8 @@
 //! 6. remove real servers, and servers behind marks that no packet gets any more;
 //! 7. add new addresses, and remove hairpin elements of endpoints that are gone.
 //!
-//! If a key changes from masquerading everybody to keeping the client's address, its remote real servers are removed
-//! before the elements change (step 4). In the opposite case they are added after that.
+//! If a virtual server changes from masquerading all clients to preserving the client source IP, its remote real servers are removed before
+//! the elements change (step 4). In the opposite case they are added after that.
 //!
 //! A policy that no longer uses an endpoint does not end its connections: the real server gets weight 0 ([`Wanted::stay`]).
 
@@ -38,9 +38,9 @@ mod tests;
 /// Hairpin elements are added before their endpoint can be chosen, and removed after it is gone.
 const HAIRPINS: [&str; 2] = [set::hairpin(Family::V4), set::hairpin(Family::V6)];
 
-/// Everything that a full pass compares: what should be there, and what is there and is ours.
+/// The objects that a full pass compares: all desired objects, and all objects in the kernel that ferrolb owns.
 ///
-/// Ours are all addresses on `kube-ipvs0`, no matter who put them there. `excludeCIDRs` are left alone.
+/// ferrolb owns all addresses on `kube-ipvs0`, no matter who put them there. `excludeCIDRs` are left alone.
 pub fn full(
     held: &Observed,
     desired: &impl AsRef<Lowered>,
@@ -66,8 +66,8 @@ pub fn full(
 
 /// The virtual servers that are ours and that no Service needs.
 ///
-/// Ours are those on the addresses of `kube-ipvs0`, those in the node-port range on this node's addresses, those whose key is in our own
-/// map, and those behind our marks.
+/// ferrolb owns the virtual servers on the addresses of `kube-ipvs0`, in the NodePort range on this node's IPs, with a key in our nftables
+/// map, or behind our firewall marks.
 pub fn unwanted_servers(
     held: &Observed,
     desired: &Lowered,
@@ -238,12 +238,12 @@ impl Phases {
     }
 }
 
-/// How the masquerade class of a key changes.
+/// How the masquerade class of a virtual server changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MasqueradeChange {
-    /// Everybody was masqueraded; now clients keep their address.
+    /// All clients were masqueraded; now the client source IP is preserved.
     Narrows,
-    /// The reverse.
+    /// The client source IP was preserved; now all clients are masqueraded.
     Widens,
     Stays,
 }

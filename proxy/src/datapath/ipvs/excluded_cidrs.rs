@@ -19,7 +19,7 @@ impl ExcludedCidrs {
         Self(state_dir.join("excluded.json"))
     }
 
-    /// The networks; none if no node recorded any.
+    /// Reads the excluded CIDRs. The list is empty if no agent has stored any.
     pub(crate) fn load(&self) -> Result<Vec<IpNet>, KernelError> {
         let nets = match state_file::read(&self.0, MAX_RECORD_BYTES) {
             Ok(Some(bytes)) => serde_json::from_slice(&bytes).map_err(io::Error::from),
@@ -32,7 +32,7 @@ impl ExcludedCidrs {
         })
     }
 
-    /// Records the networks, if they are others than before.
+    /// Stores the excluded CIDRs if they have changed.
     pub(crate) fn store(&self, nets: &[IpNet]) -> Result<(), KernelError> {
         if self.load().is_ok_and(|before| before == nets) {
             return Ok(());

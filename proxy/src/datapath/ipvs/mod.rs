@@ -1,7 +1,7 @@
 //! The IPVS datapath: virtual servers, their addresses on `kube-ipvs0`, and the elements of one nftables table.
 //!
-//! [`lower`] translates plans into these, [`mod@diff`] compares them with the record of what the kernel holds, and [`mod@apply`] changes the
-//! kernel through [`Kernel`].
+//! [`lower`] translates plans into these, [`mod@diff`] compares them with the recorded kernel state, and [`mod@apply`] changes the kernel
+//! through [`Kernel`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -43,11 +43,11 @@ use sampler::Sampler;
 #[derive(Debug)]
 pub struct Ipvs<K> {
     reconciler: Reconciler<K>,
-    /// What the kernel should hold.
+    /// The desired kernel state.
     lowered: Lowered,
     /// Set from the adoption until every Service has been programmed.
     is_starting: bool,
-    /// At the start, the kernel had rules of kube-proxy and no address of a Service.
+    /// Whether the kernel had kube-proxy rules and no Service IP at startup.
     replaces_kube_proxy: bool,
     /// The objects of the operations that failed in the last audit or since. They are retried without a resync.
     refused: Touched,
@@ -62,7 +62,7 @@ pub struct Ipvs<K> {
 }
 
 impl<K: Kernel + Inspect> Ipvs<K> {
-    /// Changes nothing yet.
+    /// Creates the datapath without changing the kernel.
     pub fn new(kernel: K, config: &Config) -> Self {
         Self {
             flows: FlowCleaner::new(Kind::Ipvs, &kernel),
@@ -100,7 +100,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         touched
     }
 
-    /// Lowers the Services again that are concerned if the kernel lacks just these schedulers.
+    /// Records which schedulers are missing from the kernel, and lowers the affected Services again.
     fn set_lacking(&mut self, lacking: BTreeSet<&'static str>, planner: &Planner) -> Touched {
         let keys = self.lowered.set_lacking(lacking).into_iter();
         let services = keys.map(|key| (key.clone(), planner.plan(&key))).collect();
@@ -108,7 +108,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         self.lower(Update { services, ranges }, planner)
     }
 
-    /// Applies operations. Services whose scheduler turns out to be lacking get the usual one at once.
+    /// Applies operations. Services whose scheduler turns out to be missing get the default scheduler at once.
     async fn send(&mut self, ops: &[Op], mut touched: Touched, planner: &Planner) -> Applied {
         let (kernel, held) = self.reconciler.split();
         let mut applied = apply(kernel, held, ops).await;
@@ -142,7 +142,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         applied
     }
 
-    /// Tries each scheduler that the kernel lacked on one virtual server. Returns what changes if it has some now.
+    /// Retries each missing scheduler on one virtual server. Returns the affected objects if the set of missing schedulers changed.
     async fn retry_schedulers(&mut self, planner: &Planner) -> Option<Touched> {
         let lacking = schedulers::retry(&mut self.reconciler, &self.lowered).await;
         (lacking != *self.lowered.lacking()).then(|| self.set_lacking(lacking, planner))
@@ -158,7 +158,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
             }
         }
         let (kernel, held) = self.reconciler.split();
-        // IPVS chooses again by itself, but drops a SYN to get rid of the conntrack entry (`ip_vs_in_hook`).
+        // IPVS reschedules by itself, but drops a SYN to get rid of the conntrack entry (`ip_vs_in_hook`).
         let is_withdrawn = |front, endpoint, _| {
             let server = held.servers.get(&lower::ipvs::address_id(front));
             server
@@ -201,7 +201,7 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
 
     async fn sync_changes(&mut self, update: Update, planner: &Planner) -> Pass {
         if self.is_starting && self.reconciler.needs_resync() {
-            // A busy kernel may not answer. Then the rest is programmed by what is known, and the next audit corrects it.
+            // A busy kernel may not answer. Then the rest is programmed from the record, and the next audit corrects it.
             let _ = self.reconciler.read().await;
         }
         if !self.is_starting && update.ranges.is_some() {
@@ -234,7 +234,7 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
         } else {
             touched.extend(self.refused.clone());
             touched.extend(lowered.touch(self.readiness.unprogrammed()));
-            // A virtual server of somebody else becomes ours when its address does, without any change of its own.
+            // A third-party virtual server becomes ours when its address does, without any change of its own.
             let unwanted = unwanted_servers(held, lowered, state, &self.marks);
             touched.servers.extend(unwanted);
         }

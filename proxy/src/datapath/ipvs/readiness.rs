@@ -1,6 +1,6 @@
-//! Which Services and addresses are completely in the kernel, and for which of them that may have changed since the last report.
+//! Tracks which Services and IPs are fully programmed, and which may have changed since the last report.
 //!
-//! What the kernel lacks of a dual-stack Service in one family does not cost it the addresses of the other.
+//! A dual-stack Service that is incomplete in one IP family keeps its IPs in the other family.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ pub(super) struct Readiness {
     /// The interface or the table is wrong, so that nothing is served.
     is_unprepared: bool,
     unprogrammed: BTreeSet<ObjectKey>,
-    /// Those of them that are complete in one family.
+    /// The `unprogrammed` Services that are complete in one family.
     partial: BTreeMap<ObjectKey, Family>,
     changed_addresses: BTreeSet<IpAddr>,
     changed_services: Planned,
@@ -75,7 +75,7 @@ impl Readiness {
         }
     }
 
-    /// After a pass: a Service is programmed if every part of it is in the kernel.
+    /// After a pass, marks each touched Service as programmed if all its objects are in the kernel.
     pub(super) fn update(&mut self, touched: Touched, held: &Observed, lowered: &Lowered) {
         self.changed_addresses.extend(touched.addresses);
         for (key, plan) in touched.services {
@@ -118,10 +118,10 @@ impl Readiness {
     }
 }
 
-/// Whether the kernel lets this node serve nothing. Either the interface or the table is missing and cannot be made, or the kernel
-/// has refused a part of every Service. `complete` says for each virtual server whether its Service is in the kernel, at least in one family.
+/// Whether the kernel lets this node serve nothing. Either the interface or the table is missing and cannot be made, or the kernel has
+/// refused a part of every Service. `complete` says for each virtual server whether its Service is in the kernel, at least in one family.
 ///
-/// While one Service is complete, the kernel does its work. What it refuses to others is their problem, not that of the node.
+/// While one Service is complete, the kernel works. Refusals for other Services are problems of those Services, not of the node.
 fn fails(unprepared: bool, complete: impl Iterator<Item = bool>) -> bool {
     let mut complete = complete.peekable();
     unprepared || (complete.peek().is_some() && !complete.any(|complete| complete))

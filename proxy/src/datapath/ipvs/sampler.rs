@@ -21,7 +21,7 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// Records the operations of a pass.
+    /// Records the last virtual server that `ops` deleted or whose real servers they changed.
     pub(super) fn note(&mut self, ops: &[Op]) {
         let changed = ops.iter().rev().find_map(|op| match op {
             Op::SetRealServer(id, _) | Op::DelRealServer(id, _) | Op::DelVirtualServer(id) => {

@@ -1,5 +1,5 @@
-//! Services that ask for a scheduler which the kernel lacks get the usual one, and theirs as soon as the kernel has it. If the kernel lacks
-//! the configured one, round robin is the usual one: a node without virtual servers would announce nothing.
+//! Services whose scheduler is missing from the kernel use the default scheduler until theirs is available. If the configured default is
+//! missing too, round robin replaces it, because a node without virtual servers would announce nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn is_last_resort(name: &str, lowered: &Lowered) -> bool {
     name == usual.name && usual == Scheduler::ROUND_ROBIN
 }
 
-/// All schedulers that the kernel lacks, if a batch has shown one more that can be replaced.
+/// Returns all missing schedulers if the batch revealed a new one that has a substitute.
 pub(super) fn newly_lacking(
     applied: &Applied,
     lowered: &Lowered,
@@ -41,7 +41,7 @@ pub(super) fn newly_lacking(
     (!new.is_empty()).then(|| known | &new)
 }
 
-/// Turns the lacking schedulers that were not replaced into errors of the batch.
+/// Turns the missing schedulers that were not replaced into errors of the batch.
 pub(super) fn keep_errors(applied: &mut Applied, lowered: &Lowered) {
     for (name, error) in std::mem::take(&mut applied.lacking) {
         if is_last_resort(name, lowered) || !lowered.lacking().contains(name) {
@@ -50,11 +50,11 @@ pub(super) fn keep_errors(applied: &mut Applied, lowered: &Lowered) {
     }
 }
 
-/// Tries each lacking scheduler on one virtual server. Returns those that are still lacking.
+/// Retries each missing scheduler on one virtual server. Returns the schedulers that are still missing.
 pub(super) async fn retry(reconciler: &mut Reconciler<impl Kernel>, lowered: &Lowered) -> Names {
     let mut lacking = Names::new();
     for &name in lowered.lacking() {
-        // If no Service asks for it any more, it is not known to be lacking.
+        // A scheduler that no Service requests any more is no longer tracked as missing.
         let Some(server) = lowered.trial(name) else {
             continue;
         };
@@ -68,7 +68,7 @@ pub(super) async fn retry(reconciler: &mut Reconciler<impl Kernel>, lowered: &Lo
     lacking
 }
 
-/// What the status says while the kernel lacks the configured scheduler.
+/// The status problem to report while the configured scheduler is missing from the kernel.
 pub(super) fn problem(configured: Scheduler, lowered: &Lowered) -> Option<Problem> {
     let (name, given) = (configured.name, lowered.usual());
     (name != given.name && lowered.lacking().contains(name)).then(|| {

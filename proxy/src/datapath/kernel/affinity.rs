@@ -8,9 +8,9 @@ use crate::linux::nft::Nft;
 /// Why rules could not keep a client with its endpoint at all addresses of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AffinityFailure {
-    /// There was no room to remember it.
+    /// The map of clients was full.
     Crowded,
-    /// Its connection had a mark of somebody else.
+    /// The client's connection had a third-party conntrack mark.
     Marked,
 }
 

@@ -27,15 +27,15 @@ use crate::surroundings::reader::SurroundingsReader;
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Whether a state folder holds the previous values of settings that a node changed.
+/// Whether a state directory holds the previous values of settings that an agent changed.
 pub fn has_settings(state_dir: &Path) -> bool {
     [sysctl::FILE, TIMEOUTS]
         .iter()
         .any(|file| state_dir.join(file).exists())
 }
 
-/// The sysctls of forwarding, below `/proc/sys/net`, that a cleanup leaves on. Each comes with the interfaces of the containers that were
-/// attached after a node had turned it on.
+/// The forwarding sysctls, below `/proc/sys/net`, that a cleanup leaves on. Each comes with the container interfaces that appeared after an
+/// agent enabled that sysctl.
 pub fn kept_forwarding(config: &LinuxConfig) -> Vec<(&'static str, Vec<String>)> {
     Sysctls::new(config.net_sysctls.clone(), &config.state_dir).kept_forwarding()
 }
@@ -53,8 +53,8 @@ pub async fn cleanup(config: LinuxConfig) -> Vec<KernelError> {
     }
 }
 
-/// Removes what the IPVS datapath or kube-proxy's ipvs mode has left, but not the settings that the nftables datapath needs too. Returns
-/// whether there was any. Where there is none, `ip_vs` is not loaded.
+/// Removes the leftovers of the IPVS datapath or kube-proxy's ipvs mode, except for the settings that the nftables datapath needs too.
+/// Returns whether there were any. Without leftovers, `ip_vs` is not loaded.
 pub async fn remove_ipvs(config: LinuxConfig) -> Result<bool, KernelError> {
     drain_and_remove_ipvs(config, None).await
 }
@@ -124,8 +124,8 @@ pub(crate) async fn remove_all_but_ipvs(config: &LinuxConfig) -> Vec<KernelError
     errors
 }
 
-/// Removes only what kube-proxy in ipvs mode does not take over: the nftables table, which nobody updates any more, and the
-/// firewall-mark servers. Open connections continue, so a server that has some stays. Returns how many those are.
+/// Removes only what kube-proxy in ipvs mode does not take over: the nftables table, which nobody updates any more, and the firewall-mark
+/// servers. Open connections continue, so a server that has some stays. Returns the number of those connections.
 pub async fn leave_to_kube_proxy(config: LinuxConfig) -> Result<u64, Vec<KernelError>> {
     let mut errors = remove_all_but_ipvs(&config).await;
     match leave_virtual_servers(config).await {

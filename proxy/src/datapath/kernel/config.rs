@@ -15,18 +15,18 @@ use crate::linux::nft::rule::Table;
 use crate::linux::sysctl::NET;
 use crate::meter::Meter;
 
-/// The settings of the kernel for its node.
+/// The configuration of a node's Linux kernel datapath.
 #[derive(Debug, Clone)]
 pub struct LinuxConfig {
-    /// The node's IPv4 address, used as the preferred source of the routes to service addresses. `None`: the kernel chooses.
+    /// The node's IPv4 address, used as the preferred source of the routes to Service IPs. `None`: the kernel chooses.
     pub node_v4: Option<Ipv4Addr>,
-    /// The same for IPv6.
+    /// The node's IPv6 address, used as the preferred source of the routes to Service IPs. `None`: the kernel chooses.
     pub node_v6: Option<Ipv6Addr>,
     /// Where the old values of sysctls are kept for a cleanup after a restart.
     pub state_dir: PathBuf,
     /// Where the sysctls are; [`NET`] on a real machine.
     pub net_sysctls: PathBuf,
-    /// Timeouts of IPVS: TCP, TCP after FIN, UDP. Zero keeps the host's, but Linux's own for TCP is raised to that of conntrack.
+    /// IPVS timeouts: TCP, TCP after FIN, UDP. Zero keeps the host's value, except that Linux's TCP default is raised to conntrack's.
     pub ipvs_timeouts: [Duration; 3],
     /// Conntrack settings.
     pub conntrack: Conntrack,
@@ -38,12 +38,12 @@ pub struct LinuxConfig {
     pub table: Table,
     /// The most ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
-    /// What is counted.
+    /// The proxy's Prometheus metrics.
     pub meter: Meter,
 }
 
 impl LinuxConfig {
-    /// Takes over the timeouts, limits and excluded networks of a KubeProxyConfiguration.
+    /// Applies the timeouts, limits and excluded networks of a KubeProxyConfiguration.
     #[must_use]
     pub fn tuned(mut self, config: &ProxyConfig) -> Self {
         self.ipvs_timeouts = config.ipvs_timeouts;
@@ -52,7 +52,7 @@ impl LinuxConfig {
         self
     }
 
-    /// The default paths, the kernel's timeouts, and no address of the node.
+    /// Creates a configuration with the default paths, the kernel's timeouts and no node IP.
     pub fn new(state_dir: PathBuf, marks: RangeInclusive<u32>, table: Table) -> Self {
         Self {
             node_v4: None,
@@ -73,7 +73,7 @@ impl LinuxConfig {
 /// The file in the state directory with the previous timeouts of IPVS.
 pub(crate) const TIMEOUTS: &str = "ipvs.json";
 
-/// The cores that limits per core count: those of the machine, however many of them this process may use.
+/// The CPU count for per-core limits: all online CPUs, however many of them this process may use.
 fn cores() -> u32 {
     let cores = sysconf(SysconfVar::_NPROCESSORS_ONLN).ok().flatten();
     cores.map_or(1, |n| u32::try_from(n).unwrap_or(1))

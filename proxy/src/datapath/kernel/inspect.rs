@@ -1,4 +1,4 @@
-//! Read-only questions to the kernel: the node's surroundings, packet filters and connection counts.
+//! Read-only kernel queries: the node's network environment, packet filters and connection counts.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -14,18 +14,18 @@ use crate::surroundings::Surroundings;
 /// New connections of one family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Arrivals {
-    /// To service addresses.
+    /// New connections to Service IPs.
     pub addresses: Attempts,
-    /// To node ports.
+    /// New connections to NodePorts.
     pub node_ports: Attempts,
 }
 
-/// How many new connections came how far.
+/// Counts of new connections before and after third-party packet filters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Attempts {
-    /// Before the packet filters of others.
+    /// Connections counted before third-party packet filters.
     pub reached: u64,
-    /// After those packet filters.
+    /// Connections that passed third-party packet filters.
     pub passed: u64,
 }
 
@@ -36,30 +36,30 @@ impl std::ops::AddAssign for Attempts {
     }
 }
 
-/// What has become of connections that a node has sent to an endpoint.
+/// Counts of the connections that a node has sent to an endpoint, by outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Outcomes {
     /// The endpoint has not answered, or has refused.
     pub unanswered: u64,
     /// The endpoint has answered, and the client has not completed the handshake.
     pub half_open: u64,
-    /// The client has got the answer. With UDP, there was an answer.
+    /// The client completed the handshake. With UDP, the endpoint replied.
     pub completed: u64,
 }
 
 /// The outcomes of connections, by virtual server and endpoint.
 pub type EndpointOutcomes = BTreeMap<(FrontKey, SocketAddr), Outcomes>;
 
-/// Reads the node's surroundings. They are checked before an address is taken.
+/// Reads the node's network environment, which is checked before the node takes a Service IP.
 pub trait Inspect: Send {
-    /// Reads the addresses of the interfaces, the gateways, the neighbour tables and the listening sockets. Changes nothing, but may ask
-    /// the networks of this node which hosts have the addresses in `ask`.
+    /// Reads the interface addresses, gateways, neighbour tables and listening sockets. Changes nothing, but may probe this node's networks
+    /// for hosts that use the IPs in `ask`.
     fn read_surroundings(
         &mut self,
         ask: &[IpAddr],
     ) -> impl Future<Output = Result<Surroundings, KernelError>> + Send;
 
-    /// Reads the first packets that the rules have counted for each virtual server that was used lately.
+    /// Reads the rules' counts of new connections for each recently used virtual server.
     fn attempts(
         &mut self,
     ) -> impl Future<Output = Result<BTreeMap<FrontKey, Attempts>, KernelError>> + Send {
@@ -93,15 +93,15 @@ pub trait Inspect: Send {
         None
     }
 
-    /// Reads what virtual servers have carried, in one dump. Those that carried nothing are left out.
+    /// Reads the traffic counters of all virtual servers in one dump. Servers without traffic are omitted.
     fn traffic(
         &mut self,
     ) -> impl Future<Output = Result<BTreeMap<VirtualServerId, Traffic>, KernelError>> + Send;
 
-    /// Searches for what kube-proxy left behind.
+    /// Searches for rules that kube-proxy left behind.
     fn leftovers(&mut self) -> impl Future<Output = Result<Leftovers, KernelError>> + Send;
 
-    /// Reads which packet filters of others drop what none of their rules accepts.
+    /// Reads the third-party packet filter chains that drop by default.
     fn strict_chains(
         &mut self,
     ) -> impl Future<Output = Result<Vec<StrictChain>, KernelError>> + Send;

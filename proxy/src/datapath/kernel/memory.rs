@@ -1,8 +1,8 @@
 //! A kernel in memory. It takes the same operations as the real kernel, refuses the same ones, and sends packets through the
 //! emitted table, elements and virtual servers ([`Memory::send`]).
 //!
-//! It knows nothing about the desired state. It does not model schedulers other than round robin, NAT of ports, or other timers than those
-//! of affinity.
+//! The model is independent of the desired state. It omits schedulers other than round robin, port NAT, and all timers except those for
+//! affinity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,17 +45,17 @@ pub struct Memory {
     pub held: Observed,
     /// Addresses of the node itself. Something listens on every port of them.
     pub node: BTreeSet<IpAddr>,
-    /// The sources of the routes to service addresses.
+    /// The sources of the routes to Service IPs.
     pub source: Vec<IpAddr>,
     /// Marks of our virtual servers.
     pub marks: Range<u32>,
-    /// What [`Inspect::read_surroundings`] returns; `None`: it fails.
+    /// The result of [`Inspect::read_surroundings`]. `None` makes the call fail.
     pub around: Option<Surroundings>,
     /// How often [`Inspect::read_surroundings`] was called.
     pub looks: usize,
-    /// What [`Inspect::leftovers`] returns.
+    /// The result of [`Inspect::leftovers`].
     pub leftovers: Leftovers,
-    /// What [`Inspect::strict_chains`] returns.
+    /// The result of [`Inspect::strict_chains`].
     pub strict: Vec<StrictChain>,
     /// Whether the dummy interface exists.
     pub link: bool,
@@ -65,17 +65,17 @@ pub struct Memory {
     pub full_reads: usize,
     /// How often the real servers of one virtual server were read.
     pub reals_read: usize,
-    /// Later calls are not answered.
+    /// The number of `reads` that succeed. Later reads go unanswered.
     pub answered_reads: usize,
     /// How often [`Inspect::traffic`] was called.
     pub countings: usize,
-    /// How often settings were put right.
+    /// How often `correct_settings` was called.
     pub mends: usize,
     /// Settings that somebody else changed.
     pub meddled: Vec<CorrectedSetting>,
     /// The configuration whose timeouts and limits are in force, if it is not the first one.
     pub tuned: Option<ProxyConfig>,
-    /// Schedulers that are not there.
+    /// The IPVS schedulers that this kernel is missing.
     pub lacks: BTreeSet<String>,
     /// Whether IPv6 is turned on.
     pub has_ipv6: bool,
@@ -85,7 +85,7 @@ pub struct Memory {
     pub refuse: Option<fn(&Op) -> bool>,
     /// Operations that are done but not answered. Operations after them are not sent.
     pub swallow: Option<fn(&Op) -> bool>,
-    /// Nothing is answered, with no timeout.
+    /// Makes `apply` hang without a timeout.
     pub hangs: bool,
     /// The time, in seconds.
     pub now: u32,
@@ -154,12 +154,12 @@ impl Memory {
         }
     }
 
-    /// From now on takes the elements of another table.
+    /// Replaces the table definition, so that the kernel accepts the elements of `table`.
     pub fn set_table(&mut self, table: Table) {
         self.table = table;
     }
 
-    /// Creates the dummy and loads the table. Existing elements stay.
+    /// Creates the dummy interface and loads the table. Existing elements stay.
     pub fn prepare(&mut self) {
         for set in self.table.programmed() {
             self.held.elements.entry(set.name).or_default();
@@ -168,19 +168,19 @@ impl Memory {
         self.link = true;
     }
 
-    /// Somebody deletes the dummy, and all addresses with it.
+    /// Simulates an external deletion of the dummy interface and all its addresses.
     pub fn delete_link(&mut self) {
         self.link = false;
         self.held.addresses.clear();
         self.held.astray.clear();
     }
 
-    /// Somebody flushes all virtual servers (`ipvsadm -C`).
+    /// Simulates an external flush of all virtual servers (`ipvsadm -C`).
     pub fn flush_servers(&mut self) {
         self.held.servers.clear();
     }
 
-    /// Somebody deletes the table.
+    /// Simulates an external deletion of the nftables table.
     pub fn flush_table(&mut self) {
         self.held.elements.clear();
         self.flows.forget_learned();
@@ -192,7 +192,7 @@ impl Memory {
         self.send_marked(packet, [0; 2]).0
     }
 
-    /// The same with a mark of the packet and one of its connection. Also returns both afterwards, and the packet's priority.
+    /// Like `send`, with a packet mark and a conntrack mark. Also returns both marks afterwards, and the packet's priority.
     pub fn send_marked(&mut self, packet: Packet, marks: [u32; 2]) -> (Outcome, [u32; 3]) {
         let (table, held, node) = (&self.table, &self.held, &self.node);
         packet::Stack::new(table, held, node, &mut self.flows, self.now).send(packet, marks)
@@ -370,7 +370,7 @@ fn fits(def: &SetDef, element: &Element) -> bool {
         && def.key.iter().zip(element.key.parts()).all(part)
 }
 
-/// Whether a name, or all that begin so, begins as a prefix says.
+/// Whether an interface name or wildcard starts with the wildcard `prefix`.
 fn begins(name: &Key, prefix: &Key) -> bool {
     match (name, prefix) {
         (Key::Interface(name) | Key::Interfaces(name), Key::Interfaces(prefix)) => {

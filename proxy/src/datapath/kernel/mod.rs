@@ -27,7 +27,7 @@ pub use affinity::AffinityFailure;
 pub use inspect::{Arrivals, Attempts, EndpointOutcomes, Inspect, Outcomes};
 pub use observed::Observed;
 
-/// What a quick check of the kernel finds missing ([`Kernel::damage`]).
+/// The damage that a quick check of the kernel finds ([`Kernel::damage`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Damage {
     /// `kube-ipvs0` is gone, recreated or down, or the table is gone, replaced or has lost its rules. Prepare again.
@@ -38,11 +38,11 @@ pub enum Damage {
 
 /// The kernel, real or in memory.
 pub trait Kernel: Send {
-    /// Creates what everything else needs: `kube-ipvs0`, the table with its static rules (one transaction, existing elements
-    /// kept), sysctls.
+    /// Creates the datapath's prerequisites: `kube-ipvs0`, the table with its static rules (one transaction, existing elements kept),
+    /// sysctls.
     fn prepare(&mut self) -> impl Future<Output = Result<(), KernelError>> + Send;
 
-    /// Adds what IPv6 needs: forwarding. The error says why no IPv6 address can be served.
+    /// Enables IPv6 forwarding. The error says why no IPv6 address can be served.
     fn prepare_ipv6(&mut self) -> Result<(), KernelError> {
         Ok(())
     }
@@ -57,7 +57,7 @@ pub trait Kernel: Send {
         held: &mut Observed,
     ) -> impl Future<Output = Result<bool, KernelError>> + Send;
 
-    /// Whether it still has the addresses of `held`.
+    /// Whether the kernel still has the addresses of `held`.
     fn verify_addresses(
         &mut self,
         held: &Observed,
@@ -76,11 +76,11 @@ pub trait Kernel: Send {
         sentinel: Option<&VirtualServerId>,
     ) -> impl Future<Output = Result<Option<Damage>, KernelError>> + Send;
 
-    /// Takes over the timeouts and limits of a configuration. [`Kernel::correct_settings`] puts them into force.
+    /// Stores the timeouts and limits of a configuration. [`Kernel::correct_settings`] applies them.
     fn tune(&mut self, config: &ProxyConfig);
 
-    /// Takes over this node's addresses, at most one per family. They are the sources of its own connections to service addresses. The
-    /// next [`Kernel::read`] finds the addresses whose routes have another source.
+    /// Sets this node's IPs, at most one per family. They are the source IPs of the node's own connections to Service IPs. The next
+    /// [`Kernel::read`] finds the Service IPs whose routes have another source.
     fn set_node(&mut self, addresses: &[IpAddr]);
 
     /// Corrects the sysctls and timeouts that somebody changed, and returns them.
@@ -115,12 +115,12 @@ pub trait Kernel: Send {
     #[doc(hidden)]
     fn defer_expiry(&mut self, _: bool) {}
 
-    /// Does a small part of what [`Kernel::apply`] put off because no packet depends on it.
+    /// Does a small part of the work that [`Kernel::apply`] deferred because no packet depends on it.
     fn catch_up(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// What has kept affinity from holding since the last call. If there was no room for a client, all are forgotten.
+    /// The session affinity failures since the last call. If a map of clients was full, all remembered clients are flushed.
     fn affinity_failures(
         &mut self,
     ) -> impl Future<Output = Result<Vec<AffinityFailure>, KernelError>> + Send {
@@ -143,7 +143,7 @@ pub trait Kernel: Send {
     }
 }
 
-/// What the nftables datapath needs beyond a [`Kernel`].
+/// The operations that the nftables datapath needs beyond a [`Kernel`].
 pub trait NatKernel: Kernel + Inspect {
     /// Whether the kernel has the address, or the key of the element, that an operation adds. It takes one request.
     fn has(&mut self, op: &Op) -> impl Future<Output = Result<bool, KernelError>> + Send;

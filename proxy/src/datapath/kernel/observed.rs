@@ -19,18 +19,18 @@ use crate::linux::nft::rule::{Element, ElementKey, Family, Key};
 pub struct Observed {
     /// Addresses with a local route through `kube-ipvs0`.
     pub addresses: BTreeSet<IpAddr>,
-    /// Addresses there that must be added again: they have no route (then they are not among the others), or one with another source
-    /// than the node's address.
+    /// Addresses on `kube-ipvs0` that must be added again: their route is missing (then they are not in `addresses`), or its source is not
+    /// the node's IP.
     pub astray: BTreeSet<IpAddr>,
     /// All virtual servers including foreign ones, with their real servers by address.
     pub servers: BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>,
-    /// What virtual servers have carried since they were made.
+    /// The traffic counters of each virtual server since its creation.
     pub traffic: BTreeMap<VirtualServerId, Traffic>,
     /// Elements of each set and map of the table. A missing set means that the table is missing or incomplete.
     pub elements: BTreeMap<&'static str, BTreeSet<Element>>,
     /// Whether the static rules are loaded, in this version.
     pub rules_loaded: bool,
-    /// What [`super::memory::MemoryKernel`] returns for [`super::Inspect::arrivals`]. A real kernel counts only when it is asked.
+    /// The counts that [`super::memory::MemoryKernel`] returns for [`super::Inspect::arrivals`]. A real kernel counts only on request.
     pub arrivals: [Arrivals; 2],
 }
 
@@ -60,7 +60,7 @@ impl Observed {
         (element.key == *key).then_some(element)
     }
 
-    /// Whether our table has an address among those of Services.
+    /// Whether our table lists `addr` as a Service IP.
     pub(crate) fn is_of_a_service(&self, addr: IpAddr) -> bool {
         let key = [Key::Addr(addr)].into();
         self.element(set::vip(Family::of(addr)), &key).is_some()

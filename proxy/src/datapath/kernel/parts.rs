@@ -11,10 +11,10 @@ use crate::linux::netlink::Socket;
 use crate::linux::nft::Nft;
 use crate::linux::{KernelError, Op};
 
-/// The clients of one datapath, for the operations that span several of them.
+/// The netlink clients of one datapath, for the operations that span several of them.
 #[derive(Debug)]
 pub(super) struct Parts<S> {
-    /// `None` for the nftables datapath.
+    /// The IPVS client. `None` for the nftables datapath.
     ipvs: Option<IpVs<S>>,
     nft: Nft<S>,
     routes: Routes<S>,
@@ -138,8 +138,8 @@ impl<S: Socket> Parts<S> {
         Ok(addresses == held.addresses && astray == held.astray)
     }
 
-    /// One request each for the dummy, the route, the virtual server and the generation of nf_tables; each is one `send` and one
-    /// `recv`. If nf_tables changed since the last check (through the proxy itself, too), one more for each base chain.
+    /// Checks for damage with one request (one `send` and one `recv`) each for the dummy interface, route, virtual server and nf_tables
+    /// generation. If anything, even the proxy, changed nf_tables since the last check, each base chain takes one more request.
     pub(crate) async fn damage(
         &mut self,
         sentinel: Option<&VirtualServerId>,

@@ -1,4 +1,4 @@
-//! The kernel of the running machine, for either datapath: IPVS over generic netlink, nf_tables over nfnetlink, addresses over rtnetlink, `/proc/sys`.
+//! The real kernel, for either datapath: IPVS over generic netlink, nf_tables over nfnetlink, addresses over rtnetlink, `/proc/sys`.
 //!
 //! The netlink parts belong to the network namespace of the thread that calls [`LinuxKernel::new`]. The sysctls belong to the
 //! namespace of the thread that prepares and cleans up. With `expire_nodest_conn`, IPVS drops the connections of a removed server at
@@ -57,13 +57,13 @@ pub struct LinuxKernel {
 }
 
 impl LinuxKernel {
-    /// Opens all channels and makes the kernel load `ip_vs`. Changes nothing else. Needs a tokio runtime with its I/O and time
+    /// Opens all netlink sockets and makes the kernel load `ip_vs`. Changes nothing else. Needs a tokio runtime with its I/O and time
     /// drivers.
     pub async fn new(config: LinuxConfig) -> Result<Self, KernelError> {
         Self::open(Kind::Ipvs, config).await
     }
 
-    /// Opens the channels that a datapath needs. The nftables datapath does not use the table of `config`.
+    /// Opens the netlink sockets that a datapath needs. The nftables datapath does not use the table of `config`.
     pub(crate) async fn open(kind: Kind, config: LinuxConfig) -> Result<Self, KernelError> {
         let mut sysctls = Sysctls::new(config.net_sysctls.clone(), &config.state_dir);
         let (ipvs, nft, routes) = match kind {

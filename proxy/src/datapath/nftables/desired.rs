@@ -1,4 +1,4 @@
-//! What the kernel should hold for all Services together. Pure.
+//! The desired kernel state for all Services. Pure.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use crate::linux::nft::rule::{Family, Key};
 use crate::plan::FrontKey;
 use crate::plan::ranges::FamilyRanges;
 
-/// A part of the kernel's state that is compared and changed as a whole. Each depends on those before it.
+/// A part of the kernel's state that is compared and changed as a whole. Each variant depends on those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Object {
     /// The ranges and interfaces that belong to no Service.
@@ -25,7 +25,7 @@ pub(super) enum Object {
     Hairpin(IpAddr),
     /// All elements whose key begins with this address, protocol and port.
     Server(FrontKey),
-    /// A service address: its element and its route.
+    /// A Service IP: its element and its route.
     Address(IpAddr),
 }
 
@@ -33,10 +33,10 @@ pub(super) enum Object {
 pub(super) struct Desired {
     services: BTreeMap<ObjectKey, (Box<[Object]>, ServiceReport)>,
     servers: BTreeMap<FrontKey, VirtualServer>,
-    /// With the number of Services that need each.
+    /// The local pod IPs that need a hairpin element, each with the number of Services that need it.
     hairpins: BTreeMap<IpAddr, usize>,
     ranges: BTreeSet<Item>,
-    /// With the Services that name each.
+    /// The schedulers that this datapath does not support, each with the Services that request it.
     missing_schedulers: BTreeMap<&'static str, BTreeSet<ObjectKey>>,
 }
 
@@ -60,7 +60,7 @@ impl Desired {
         let mut before = Vec::new();
         for object in self.services.remove(key).unwrap_or_default().0 {
             match object {
-                // Another Service may have taken it over already.
+                // Another Service may have taken over the virtual server already.
                 Object::Server(front) if self.server(&front).is_some_and(|s| s.service == *key) => {
                     before.extend(self.servers.remove_entry(&front));
                 }
@@ -101,12 +101,12 @@ impl Desired {
         self.services.keys()
     }
 
-    /// What a Service needs.
+    /// The kernel objects that a Service needs.
     pub(super) fn objects_of(&self, key: &ObjectKey) -> &[Object] {
         self.services.get(key).map_or(&[], |(objects, _)| objects)
     }
 
-    /// What all need. Some come twice.
+    /// All desired kernel objects, possibly with duplicates.
     pub(super) fn objects(&self) -> impl Iterator<Item = Object> {
         let of_services = self.services.values().flat_map(|(objects, _)| objects);
         of_services.copied().chain([Object::Ranges])
@@ -124,7 +124,7 @@ impl Desired {
         self.servers.keys().copied()
     }
 
-    /// The next virtual server, and after the last one the first.
+    /// The virtual server after `front`, wrapping around.
     pub(super) fn front_after(&self, front: Option<FrontKey>) -> Option<FrontKey> {
         let later = self
             .servers

@@ -1,4 +1,4 @@
-//! The operations that make an object of the kernel what it should be. Pure.
+//! Computes the operations that bring a kernel object to its desired state. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -21,7 +21,7 @@ use crate::plan::{Clients, FrontKey, Masquerade};
 /// No part of a key sorts before this one.
 const LOWEST: Key = Key::Addr(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
 
-/// Adds the operations for an object.
+/// Appends the operations that bring `object` to its desired state.
 pub(super) fn diff(object: Object, desired: &Desired, held: &Observed, ops: &mut Vec<Op>) {
     let wanted = match object {
         Object::Ranges => desired.ranges().clone(),
@@ -62,7 +62,7 @@ pub(super) fn sort(ops: &mut [Op]) {
     });
 }
 
-/// The objects of which the kernel has anything. Some come twice.
+/// The objects that have any element or route in the kernel, possibly with duplicates.
 pub(super) fn held_objects(held: &Observed) -> impl Iterator<Item = Object> {
     let elements = held
         .elements
@@ -104,7 +104,7 @@ pub(super) fn key_with(front: FrontKey, last: Key) -> ElementKey {
 /// The elements of an object in the kernel.
 fn present(object: Object, held: &Observed) -> BTreeSet<Item> {
     let mut out = BTreeSet::new();
-    // They follow each other in each set, from this key on.
+    // An object's elements are contiguous in each set, starting at `key`.
     let mut take = |sets: &[&'static str], key: ElementKey| {
         let first = Element { key, value: None };
         for set in sets {

@@ -1,4 +1,4 @@
-//! One plan as virtual servers. Pure.
+//! Lowers one Service's plan to virtual servers. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -17,10 +17,10 @@ use crate::datapath::ServiceReport;
 use crate::plan::{Backend, FrontKey, PortPlan, Reach, Served, ServicePlan};
 use crate::snapshot::scheduler_field;
 
-/// Each address and port has its own slots, so a Service with many could fill the memory of the kernel.
+/// Limits kernel memory: each IP and port has its own endpoint slots, so a Service with many could exhaust it.
 const MAX_SLOTS_PER_SERVICE: usize = 131_072;
 
-/// What an address, port and protocol should do.
+/// The desired behaviour of one Service IP, port and protocol.
 #[derive(Debug)]
 pub(super) struct VirtualServer {
     pub(super) service: ObjectKey,
@@ -28,20 +28,20 @@ pub(super) struct VirtualServer {
     pub(super) is_cluster_ip: bool,
     pub(super) policy: TrafficPolicy,
     pub(super) affinity: Option<Affinity>,
-    /// For each view that it has, in the order of `View::ALL`.
+    /// The endpoint slots for each view that the virtual server has, in the order of `View::ALL`.
     pub(super) slots: [Option<Arc<Slots>>; 2],
-    /// In order. Those without a slot are among them.
+    /// All endpoints, sorted, including those without a slot.
     pub(super) endpoints: Arc<[Endpoint]>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Affinity {
-    /// Under this number, which is not 0, clients are remembered for all addresses of a port. It is a hash, so a restart keeps it.
+    /// The nonzero ID under which clients are remembered across all IPs of a Service port. It is a hash, so it survives a restart.
     pub(super) port: u32,
     pub(super) seconds: u32,
 }
 
-/// What decides how long TCP connections to an endpoint go on.
+/// The endpoint state that determines how long TCP connections to the endpoint survive.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Endpoint {
     pub(super) addr: SocketAddr,
@@ -53,18 +53,18 @@ pub(super) struct Endpoint {
     pub(super) grace: Option<NonZeroU16>,
 }
 
-/// Everything that one Service needs.
+/// The desired kernel state and the report of one Service.
 #[derive(Debug, Default)]
 pub(super) struct LoweredService {
     pub(super) servers: Vec<(FrontKey, VirtualServer)>,
-    /// Its pods on this node.
+    /// The IPs of the Service's pods on this node.
     pub(super) hairpins: BTreeSet<IpAddr>,
-    /// The scheduler that it names, if only IPVS has that.
+    /// The scheduler that the Service requests, if only IPVS supports it.
     pub(super) missing_scheduler: Option<&'static str>,
     pub(super) report: ServiceReport,
 }
 
-/// Why a scheduler is not used, if it is not.
+/// The message that explains why `wanted` is replaced, or `None` if this datapath supports that scheduler.
 pub(super) fn why_substituted(wanted: Scheduler) -> Option<String> {
     let given = substitute(wanted);
     (given != wanted).then(|| {
@@ -72,7 +72,7 @@ pub(super) fn why_substituted(wanted: Scheduler) -> Option<String> {
     })
 }
 
-/// `configured` is the scheduler of a Service that names none.
+/// Lowers a Service's plan to virtual servers. `configured` is the scheduler of a Service that names none.
 pub(super) fn lower(key: &ObjectKey, plan: &ServicePlan, configured: Scheduler) -> LoweredService {
     let tables = plan.ports.iter().flat_map(PortPlan::served);
     let tables: usize = tables
@@ -139,7 +139,7 @@ pub(super) fn lower(key: &ObjectKey, plan: &ServicePlan, configured: Scheduler) 
     out
 }
 
-/// The scheduler to use, and why it is another than the Service should have. The node itself reports on the configured one.
+/// The scheduler to use, and the reason if it is a substitute. An unsupported `configured` scheduler is reported for the node instead.
 fn scheduler(
     plan: &ServicePlan,
     configured: Scheduler,

@@ -1,4 +1,4 @@
-//! The nftables datapath: destination NAT by the elements of one static table, and a local route for each service address.
+//! The nftables datapath: destination NAT by the elements of one static table, and a local route for each Service IP.
 //!
 //! `lower` translates plans into virtual servers, `desired` keeps them, and `diff` compares their elements with the record of what the
 //! kernel holds. `stale` says which TCP connections must end afterwards. The rules are in [`rules`].
@@ -42,7 +42,7 @@ use readiness::Readiness;
 use rules::name::View;
 use stale::{StaleFlows, has_left, is_withdrawn};
 
-/// A transaction takes no further object once it has so many operations. That bounds the memory of a repair.
+/// A transaction takes no further object once it has this many operations. That bounds the memory of a repair.
 const MAX_OPERATIONS_PER_TRANSACTION: usize = 8192;
 
 /// The nftables [datapath](super::Datapath) of one node.
@@ -66,7 +66,7 @@ fn now() -> Instant {
 }
 
 impl<K: NatKernel> Nftables<K> {
-    /// Changes nothing yet.
+    /// Creates the datapath without changing the kernel.
     pub fn new(kernel: K, config: &Config) -> Self {
         Self {
             flows: FlowCleaner::new(Kind::Nftables, &kernel),
@@ -81,7 +81,7 @@ impl<K: NatKernel> Nftables<K> {
         }
     }
 
-    /// Takes in new plans. Returns the objects that may have changed.
+    /// Applies new plans to the desired state. Returns the objects that may have changed.
     fn lower(&mut self, mut update: Update, planner: &Planner) -> BTreeSet<Object> {
         let mut touched = BTreeSet::new();
         if let Some(ranges) = &update.ranges {
@@ -116,7 +116,7 @@ impl<K: NatKernel> Nftables<K> {
         touched
     }
 
-    /// Makes these objects what they should be.
+    /// Brings the `touched` kernel objects to their desired state.
     async fn sync(&mut self, touched: &BTreeSet<Object>, planner: &Planner) -> Pass {
         let (mut operations, mut errors, mut failed) = (0, Vec::new(), BTreeSet::new());
         let mut objects = touched.iter().peekable();
@@ -147,7 +147,7 @@ impl<K: NatKernel> Nftables<K> {
             let is_pending = failed.contains(object) || !has_rules;
             self.readiness
                 .set_pending(*object, is_pending, &self.desired);
-            // Its Service may have been deleted while no agent ran.
+            // The virtual server's Service may have been deleted while no agent ran.
             if let Object::Server(front) = object
                 && self.desired.server(front).is_none()
             {

@@ -1,4 +1,4 @@
-//! Which objects are not yet as they should be, and what that means for Services and addresses. Pure.
+//! Tracks which kernel objects are not programmed yet, and which Services and IPs they affect. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -70,7 +70,7 @@ impl Readiness {
         fronts.len() > 0 && fronts.all(|f| lacks(Object::Server(f)) || lacks(Object::Address(f.0)))
     }
 
-    /// The addresses that may have changed since the last call, each with whether all that is on it is programmed.
+    /// The addresses that may have changed since the last call, each with whether it and all its virtual servers are programmed.
     pub(super) fn take_addresses(&mut self, desired: &Desired) -> BTreeMap<IpAddr, bool> {
         let changed = std::mem::take(&mut self.changed_addresses).into_iter();
         let is_ready = |addr| {

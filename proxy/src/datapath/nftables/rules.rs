@@ -13,7 +13,7 @@ pub mod name;
 
 pub use choice::{DEFAULT_SLOTS, HASH_SLOTS, MAX_SLOTS, chain_for};
 
-/// Name of the table. It is not that of the IPVS datapath, so that either can serve until the other is complete.
+/// Name of the table. It differs from the IPVS datapath's, so that either can serve until the other is complete.
 pub const TABLE: &str = "ferrolb_nft";
 
 /// The table with all its sets, maps, chains and rules, without elements.

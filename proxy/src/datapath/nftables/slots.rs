@@ -10,7 +10,7 @@ use super::rules::{DEFAULT_SLOTS, HASH_SLOTS};
 use crate::datapath::hash;
 use crate::linux::nft::rule::Slot;
 
-/// Up to so many endpoints share the smaller table for consistent hashing.
+/// The maximum number of endpoints for the smaller consistent hashing table.
 const MAX_ENDPOINTS_IN_SMALL_TABLE: usize = 32;
 /// Weights are scaled down to four slots for each endpoint, but within these bounds.
 const WEIGHTED_SLOTS: (usize, usize) = (1024, 8192);
@@ -20,7 +20,7 @@ pub(super) const WEIGHTED_ROUND_ROBIN: Scheduler = Scheduler {
     by_port: false,
 };
 
-/// The scheduler that is used for one that is asked for. Rules cannot count the connections of endpoints.
+/// The supported scheduler that stands in for `wanted`. nftables rules cannot count an endpoint's connections.
 pub(super) fn substitute(wanted: Scheduler) -> Scheduler {
     match wanted.name {
         "sh" | "mh" => wanted,
@@ -50,7 +50,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// `scheduler` is a [`substitute`]. Weights take about `room` slots at most.
+    /// Fills the slots for `scheduler`, which must come from [`substitute`]. Weighting uses at most about `room` slots.
     pub(super) fn new(scheduler: Scheduler, weights: &Weights, room: usize) -> Self {
         if scheduler.hashes() && weights.len() > 1 {
             let size = hash_slots(weights.len());

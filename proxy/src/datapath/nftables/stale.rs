@@ -1,7 +1,7 @@
-//! Which TCP connections must end, and when. Pure: the time is an argument.
+//! Tracks which TCP connections must end, and when. Pure: the time is an argument.
 //!
 //! Conntrack keeps a translation for as long as the client sends. Once the entry is deleted, the next packet gets another endpoint, which
-//! resets the connection. As with IPVS, it has the time that the Pod has to terminate, unless the node is Down.
+//! resets the connection. As with IPVS, a connection may drain for the Pod's grace period, unless the node is Down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,9 +19,9 @@ use crate::state::FailedEndpoints;
 
 #[derive(Debug)]
 pub(super) struct StaleFlows {
-    /// The time for an endpoint whose Pod names none.
+    /// The drain period for an endpoint whose Pod specifies no grace period.
     drain: Duration,
-    /// When the TCP connections to an endpoint that left end.
+    /// The drain deadline for the TCP connections to each removed endpoint.
     deadlines: BTreeMap<(FrontKey, SocketAddr), Instant>,
     by_deadline: BTreeSet<(Instant, (FrontKey, SocketAddr))>,
 }
@@ -49,7 +49,7 @@ impl StaleFlows {
         }
     }
 
-    /// Takes in what a virtual server was before `desired`.
+    /// Sets drain deadlines for the TCP endpoints of `old` that have left the virtual server in `desired`.
     pub(super) fn replaced(
         &mut self,
         front: FrontKey,
@@ -73,7 +73,7 @@ impl StaleFlows {
         }
     }
 
-    /// Takes in an operation. It also shows the endpoints that left while the node did not run.
+    /// Starts draining a removed endpoint whose element `op` deletes. This catches endpoints that left while the agent was down.
     pub(super) fn applied(&mut self, op: &Op, desired: &Desired, now: Instant) {
         if let Op::DelElement(_, element) = op
             && let Some(addr) = endpoint_of(element)

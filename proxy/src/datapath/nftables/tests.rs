@@ -1,4 +1,4 @@
-//! The datapath on the kernel in memory. What packets do is tested on a real one.
+//! Tests the nftables datapath on the in-memory kernel. Packet handling is tested on a real kernel.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::net::{IpAddr, SocketAddr};
@@ -101,7 +101,7 @@ impl Node {
         self.kernel.lock().conntrack.push((protocol, flow));
     }
 
-    /// The endpoints that still have a connection after so many more seconds.
+    /// The endpoints that still have a connection after this many more seconds.
     async fn connected_after(&mut self, seconds: u64) -> Vec<IpAddr> {
         tokio::time::advance(Duration::from_secs(seconds)).await;
         if self.datapath.next_deadline().is_some_and(|at| at <= now()) {
@@ -264,7 +264,7 @@ async fn whatever_the_kernel_refuses_source_ranges_let_nobody_else_in() {
             assert_eq!(node.kernel.lock().held, right);
         }
     }
-    // The ranges of a Service that is deleted outlast its endpoints.
+    // A deleted Service's source ranges stay until its endpoints are removed.
     let mut node = Node::new(limited("192.0.2.0/25")).await;
     node.kernel.lock().refuse = Some(|op| matches!(op, Op::DelElement("slots4", _)));
     node.change(vec![Change::Remove(

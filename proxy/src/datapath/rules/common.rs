@@ -1,4 +1,4 @@
-//! The rules that the tables of both datapaths have: who is inside, whom to masquerade, and how to refuse.
+//! The rules that both datapaths share: detecting local traffic, masquerading, and rejecting connections.
 
 use ferrolb_api::view::Protocol;
 
@@ -11,14 +11,14 @@ use Statement::{
     RejectTcpReset, SourceIsLocal,
 };
 
-/// The chain for what is sent to a service address but to no endpoint.
+/// The chain for packets to a Service IP that were not sent to an endpoint.
 pub(crate) const VIP_OTHER: &str = "vip_other";
 /// The chain that refuses everything.
 pub(crate) const REFUSE: &str = "cidr_reject";
 
-/// ICMP types that may reach a service address: echo request, unreachable (path MTU), time exceeded, parameter problem.
+/// ICMP types that may reach a Service IP: echo request, unreachable (path MTU), time exceeded, parameter problem.
 const ICMP_TYPES: &[u8] = &[8, 3, 11, 12];
-/// The same for ICMPv6, with packet too big and neighbour discovery.
+/// ICMPv6 types that may reach a Service IP: the equivalents of `ICMP_TYPES`, plus packet too big and neighbour discovery.
 const ICMPV6_TYPES: &[u8] = &[128, 1, 2, 3, 4, 135, 136];
 
 /// Whether the packet does not arrive from another node. A pod of another node counts as an outsider here, whatever range its
@@ -36,15 +36,15 @@ pub(crate) const ETHERNET: u32 = 1;
 /// Which source ports masqueraded connections get.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SourcePorts {
-    /// All from [`FIRST_UNPRIVILEGED_PORT`] on.
+    /// All ports from [`FIRST_UNPRIVILEGED_PORT`] on.
     All,
-    /// The same without the node ports, because IPVS may take an answer to one for a request (kubernetes#139276).
+    /// Unprivileged ports except the NodePort range, because IPVS may mistake a reply to a NodePort for a request (kubernetes#139276).
     NoNodePorts,
 }
 
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
-/// The source ports for clients with a lower port, which only root can use. Some servers (NFS) serve no others, so such a client gets
-/// another such port, from the range that Linux itself chooses from.
+/// The SNAT ports for clients with a privileged source port. Some servers (NFS) accept only such ports, so these clients get another
+/// privileged port, from the range that Linux itself uses.
 const PRIVILEGED_PORTS: (u16, u16) = (600, 1023);
 
 /// The protocols that have ports, and so all that a virtual server can have.
@@ -60,8 +60,8 @@ pub(crate) fn refuse() -> [Rule; 2] {
     ]
 }
 
-/// The port is chosen at random: two connections that get theirs at the same moment might otherwise get the same, and one would lose
-/// its first packet.
+/// The SNAT rules for one protocol. The source port is random: otherwise two simultaneous connections might get the same port, and one
+/// would lose its first packet.
 fn masquerade(protocol: Protocol, ports: SourcePorts) -> Vec<Rule> {
     let privileged = Masquerade(PRIVILEGED_PORTS.0, PRIVILEGED_PORTS.1);
     let is_privileged = Below(Selector::Sport, FIRST_UNPRIVILEGED_PORT.into());
@@ -114,7 +114,7 @@ pub(crate) fn bridged(passing: Vec<Rule>) -> Chain {
     regular(BRIDGED, [own, passing].concat())
 }
 
-/// The rules that do something with the packets of this node and its pods.
+/// The rules that apply `action` to packets from this node and its pods.
 pub(crate) fn insiders(w: &FamilySelectors, action: Statement) -> [Rule; 3] {
     let pod = InSet(w.saddr, set::localsrc(w.family), true);
     [

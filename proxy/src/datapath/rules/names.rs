@@ -32,11 +32,11 @@ pub mod set {
     /// For each port with affinity, the chain that remembers its clients for its timeout.
     pub const TIMEOUT: &str = "timeouts";
 
-    /// For the number of a port and that of an endpoint which its server with all endpoints may choose: the mark of their affinity server.
+    /// Maps a port's number and the number of an endpoint that its all-endpoints server may choose to the mark of their affinity server.
     pub const USABLE_INSIDE: &str = "usable_inside";
 
     names! {
-        /// All service addresses: ClusterIPs, external and load-balancer addresses.
+        /// All Service IPs: ClusterIPs, external and load-balancer addresses.
         pub vip = "vip4", "vip6";
         /// Node ports for TCP, whose connections are counted.
         pub nodeport = "nodeport4", "nodeport6";
@@ -44,17 +44,17 @@ pub mod set {
         pub svccidr = "svccidr4", "svccidr6";
         /// Sources that count as pods of this cluster.
         pub localsrc = "localsrc4", "localsrc6";
-        /// Sources among them that may be pods of this node.
+        /// The sources in `localsrc` that may be pods of this node.
         pub nodesrc = "nodesrc4", "nodesrc6";
         /// Sources that are not masqueraded on their way to a ClusterIP.
         pub clusrc = "clusrc4", "clusrc6";
-        /// Class of every virtual server.
+        /// Every virtual server. With IPVS, each maps to its class: the verdict for new connections.
         pub svc = "svc4", "svc6";
         /// Firewall mark of every virtual server under a Local policy.
         pub mark = "mark4", "mark6";
         /// Virtual servers with loadBalancerSourceRanges.
         pub lbsrc = "lbsrc4", "lbsrc6";
-        /// The sources that those ranges allow.
+        /// The source CIDRs that each virtual server's `loadBalancerSourceRanges` allow.
         pub lballow = "lballow4", "lballow6";
         /// Masquerade class by original destination.
         pub masq = "masq4", "masq6";
@@ -64,25 +64,25 @@ pub mod set {
         pub l2pod = "l2pod4", "l2pod6";
         /// The number of the port that a virtual server with affinity belongs to.
         pub sticky = "sticky4", "sticky6";
-        /// The number of every endpoint of such a port.
+        /// The number of every endpoint of a port with affinity.
         pub endpoint = "endpoint4", "endpoint6";
-        /// For such a virtual server and the number of an endpoint that it may choose: the mark of their affinity server.
+        /// Maps a virtual server with affinity and the number of an endpoint that it may choose to the mark of their affinity server.
         pub usable = "usable4", "usable6";
-        /// The mark of every affinity server of a real server, for people and for the next start. No rule reads it.
+        /// The mark of every affinity server of a real server, for debugging and for the next start. No rule reads it.
         pub affinity_server = "twin4", "twin6";
-        /// The same for servers with all endpoints.
+        /// Like `affinity_server`, for the all-endpoints (fwmark) servers.
         pub affinity_server_inside = "twin_inside4", "twin_inside6";
-        /// Such a virtual server, paired with its number within the port.
+        /// Each virtual server with affinity, paired with its number within the port.
         pub home = "home4", "home6";
-        /// For a port, one of its addresses and an endpoint: the number of the endpoint, with that of the address.
+        /// Maps a port with affinity, one of its IPs and an endpoint to the endpoint's number combined with the IP's number.
         pub choice = "choice4", "choice6";
-        /// Every endpoint of such a port, paired with its number.
+        /// Every endpoint of a port with affinity, paired with its number.
         pub reached = "reached4", "reached6";
-        /// What is remembered of each client of each port. Rules fill it.
+        /// The remembered endpoint of each client of each port with affinity. Rules fill this map.
         pub clients = "clients4", "clients6";
-        /// The first packets to each virtual server, before the packet filters of others. Rules fill it.
+        /// Counts new connections to each virtual server, before third-party packet filters. Rules fill this set.
         pub(crate) attempts = "attempts4", "attempts6";
-        /// The first packets to each virtual server that have passed those filters. Rules fill it.
+        /// Counts new connections to each virtual server that passed third-party packet filters. Rules fill this set.
         pub(crate) passed = "passed4", "passed6";
     }
 
@@ -96,19 +96,19 @@ pub mod count {
     use super::Family;
 
     names! {
-        /// Counts new connections before the packet filters of others.
+        /// Counts new connections before third-party packet filters.
         pub reached = "reached4", "reached6";
-        /// Counts new connections after the packet filters of others.
+        /// Counts new connections after third-party packet filters.
         pub passed = "passed4", "passed6";
     }
 
-    /// The base chain of the IPVS datapath before the packet filters of others.
+    /// The base chain of the IPVS datapath before third-party packet filters.
     pub const REACHED: &str = "keep_prerouting";
     /// The base chain of the IPVS datapath after the filters of INPUT, before IPVS.
     pub const PASSED: &str = "input";
-    /// It counts the clients with affinity for which there was no room.
+    /// The chain that counts the clients with affinity that did not fit in the map.
     pub const CROWDED: &str = "learn";
-    /// It counts the connections with affinity that somebody else has marked.
+    /// The chain that counts the connections with affinity that have a third-party conntrack mark.
     pub const MARKED: &str = "recall_marked";
 }
 
@@ -124,7 +124,7 @@ pub mod class {
     /// Masquerade this connection.
     pub(crate) const MASQ: &str = "masq_do";
 
-    /// Affinity on the way to the server with all endpoints.
+    /// Applies session affinity to packets for the all-endpoints (fwmark) server.
     pub(crate) const RECALL_INSIDE: &str = "recall_inside";
 
     names! {

@@ -1,4 +1,4 @@
-//! What else Linux changes when forwarding is turned on or off, and how the administrator's settings outlast that.
+//! Preserves the administrator's settings against the side effects of turning IP forwarding on or off in Linux.
 //!
 //! - Both families overwrite `forwarding` of every interface and of `default`.
 //! - IPv4 sets `conf/all/accept_redirects` to the opposite (`inet_forward_change`).
@@ -14,13 +14,13 @@ use crate::linux::sysctl::{self as files, Sysctl};
 
 /// The sysctl that turns IPv4 forwarding on.
 pub(super) const IPV4: &str = "ipv4/ip_forward";
-/// The same for IPv6.
+/// The sysctl that turns IPv6 forwarding on.
 pub(super) const IPV6: &str = "ipv6/conf/all/forwarding";
 pub(super) const SWITCHES: [&str; 2] = [IPV4, IPV6];
 
 const ACCEPT_REDIRECTS: &str = "ipv4/conf/all/accept_redirects";
 
-/// Name prefixes of the interfaces that network plugins and container engines create.
+/// Name prefixes of the interfaces that CNI plugins and container engines create.
 const CONTAINER_INTERFACES: [&str; 16] = [
     "antrea",
     "br-",
@@ -40,7 +40,7 @@ const CONTAINER_INTERFACES: [&str; 16] = [
     "vxlan",
 ];
 
-/// The folder with the interfaces of a switch's family.
+/// The directory of per-interface sysctls for the IP family of the forwarding sysctl `switch`.
 fn conf(switch: &str) -> &'static str {
     match switch {
         IPV4 => "ipv4/conf",
@@ -48,7 +48,7 @@ fn conf(switch: &str) -> &'static str {
     }
 }
 
-/// Whether a recorded sysctl is this switch, or was changed because of it.
+/// Whether a recorded sysctl is the forwarding sysctl `switch`, or was changed because of it.
 pub(super) fn concerns(switch: &str, name: &str) -> bool {
     let dependents = ["/forwarding", "/accept_redirects", "/accept_ra"];
     name == switch
@@ -63,7 +63,7 @@ pub(super) fn is_ours(net: &Path, switch: &str, changes: &Changes) -> bool {
     changes.get(switch).is_some_and(is_on)
 }
 
-/// What the kernel will overwrite when the sysctl of this name is turned on.
+/// The sysctls that the kernel will overwrite when the sysctl `name` is turned on.
 pub(super) fn side_effects(net: &Path, name: &str) -> Vec<(String, Change)> {
     if !SWITCHES.contains(&name) {
         return Vec::new();
@@ -97,8 +97,8 @@ fn original_forwarding<'a>(
     change.map_or(now, |change| change.original(now))
 }
 
-/// The values of `accept_ra` with which IPv6 forwarding changes nothing about router advertisements. The first time, those that stay are
-/// among them, so that the record tells the interfaces of now from later ones.
+/// The `accept_ra` values that keep router advertisements working with IPv6 forwarding. The first call includes unchanged values too, so
+/// that the record distinguishes existing interfaces from later ones.
 pub(super) fn accept_ra(net: &Path, changes: &Changes) -> Vec<(Sysctl, String)> {
     let is_first = !changes.keys().any(|name| name.ends_with("/accept_ra"));
     let is_host = |old: &Sysctl| {
@@ -117,8 +117,8 @@ pub(super) fn accept_ra(net: &Path, changes: &Changes) -> Vec<(Sysctl, String)> 
     planned.collect()
 }
 
-/// The interfaces of containers that appeared after ferrolb turned forwarding on. Their plugin found it on, so nothing would turn it on
-/// again. In the record of an earlier version, which names no interface, all count.
+/// The container interfaces that appeared after ferrolb turned forwarding on. Their CNI plugin found forwarding on, so nothing would
+/// re-enable it. With an earlier version's record, which names no interface, all container interfaces count.
 pub(super) fn users(net: &Path, switch: &str, changes: &Changes) -> Vec<String> {
     if !is_ours(net, switch, changes) {
         return Vec::new();
@@ -133,7 +133,7 @@ pub(super) fn users(net: &Path, switch: &str, changes: &Changes) -> Vec<String> 
     users
 }
 
-/// Restores a switch and what depends on it, unless somebody has changed it since.
+/// Restores the forwarding sysctl `switch` and its dependent sysctls, unless somebody has changed `switch` since.
 pub(super) fn restore(net: &Path, switch: &str, changes: &Changes) -> io::Result<()> {
     let path = net.join(switch);
     files::unless_gone(files::read(&path).and_then(|now| {
@@ -157,7 +157,7 @@ pub(super) fn restore(net: &Path, switch: &str, changes: &Changes) -> io::Result
     }))
 }
 
-/// The sysctls that the kernel overwrites when a switch is restored, with the values that they should have afterwards.
+/// The sysctls that the kernel overwrites when the forwarding sysctl `switch` is restored, with their desired values.
 fn dependents(net: &Path, switch: &str, changes: &Changes) -> Vec<(PathBuf, String)> {
     let interfaces = files::read_each(net, conf(switch), "forwarding").into_iter();
     let interfaces = interfaces.map(|now| {
@@ -178,7 +178,7 @@ fn accept_redirects(net: &Path, changes: &Changes) -> Option<(PathBuf, String)> 
     let now = files::read(&path).ok()?;
     let value = match changes.get(ACCEPT_REDIRECTS) {
         Some(change) => change.original(&now).to_owned(),
-        // Earlier versions did not record it. The kernel's 1 matters only if an interface refuses redirects, which it would overrule.
+        // Earlier versions did not record this sysctl. The kernel's 1 matters only where it would overrule an interface's 0.
         None => {
             let interfaces = files::read_each(net, conf(IPV4), "accept_redirects");
             interfaces

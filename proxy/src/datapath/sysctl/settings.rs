@@ -1,6 +1,6 @@
 //! The sysctls that the datapath needs, and which values of the administrator stay. Pure.
 //!
-//! It follows `ip-sysctl.rst`, `ipvs-sysctl.rst` and `nf_conntrack-sysctl.rst` of Linux.
+//! The values follow `ip-sysctl.rst`, `ipvs-sysctl.rst` and `nf_conntrack-sysctl.rst` of Linux.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::forwarding::{IPV4, IPV6};
 pub(super) const EXPIRE_NODEST_CONN: &str = "ipv4/vs/expire_nodest_conn";
 pub(super) const TCP_ESTABLISHED: &str = "netfilter/nf_conntrack_tcp_timeout_established";
 
-/// Linux's own `nf_conntrack_tcp_timeout_established`, in seconds.
+/// Linux's default `nf_conntrack_tcp_timeout_established`, in seconds.
 const KERNEL_TCP_ESTABLISHED: u64 = 432_000;
-/// Linux's own `nf_conntrack_tcp_timeout_close_wait`, in seconds.
+/// Linux's default `nf_conntrack_tcp_timeout_close_wait`, in seconds.
 const KERNEL_TCP_CLOSE_WAIT: u64 = 60;
 
-/// A full table has at most so many entries for each bucket of its hash, as with kube-proxy.
+/// The maximum number of entries per hash bucket in a full conntrack table, as with kube-proxy.
 const MAX_ENTRIES_PER_BUCKET: u64 = 4;
 /// The kernel rounds the buckets up to whole pages. With the largest page, that is a multiple of this.
 const BUCKETS_PER_PAGE: u64 = 8192;
@@ -54,21 +54,21 @@ impl Conntrack {
     }
 }
 
-/// Which other values than the wanted one stay.
+/// Which existing values of a sysctl are kept instead of the desired value.
 #[derive(Debug, Clone, Copy)]
 enum Keeps {
     Nothing,
-    /// These, which do all that the wanted one does.
+    /// Any of these values, which work as well as the desired value.
     AnyOf(&'static [u64]),
-    /// All but this one, the kernel's own.
+    /// Any value except this one, the kernel's default.
     AllBut(u64),
-    /// All but 0: the sysctl is a boolean.
+    /// Any value except 0: the sysctl is a boolean.
     On,
     /// A higher limit, and 0, which is no limit.
     Higher,
 }
 
-/// One sysctl.
+/// A sysctl and its desired value.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Setting {
     name: &'static str,
@@ -76,12 +76,12 @@ pub(super) struct Setting {
     keeps: Keeps,
 }
 
-/// Answers of pods are forwarded.
+/// IPv6 forwarding, which replies from pods need.
 pub(super) const IPV6_FORWARDING: Setting = Setting::new(IPV6, 1, Keeps::On);
 
-/// Without these, packets cannot flow.
+/// The sysctls without which packets cannot flow.
 pub(super) const REQUIRED: [Setting; 7] = [
-    // Masquerading and `ct original` depend on it.
+    // Masquerading and `ct original` depend on conntrack for IPVS.
     Setting::new("ipv4/vs/conntrack", 1, Keeps::Nothing),
     // A connection from a reused client port is scheduled again. The second bit does that in one more state.
     Setting::new("ipv4/vs/conn_reuse_mode", 1, Keeps::AnyOf(&[2, 3])),
@@ -90,7 +90,7 @@ pub(super) const REQUIRED: [Setting; 7] = [
     // Affinity to a server with weight 0 ends, as kube-proxy sets it.
     Setting::new("ipv4/vs/expire_quiescent_template", 1, Keeps::Nothing),
     Setting::new(IPV4, 1, Keeps::On),
-    // Only the announcing node answers ARP for an address on the dummy. 3 does, because these have scope host. 4 to 7 act as 0.
+    // Only the announcing node may answer ARP for a VIP on the dummy. Mode 3 works too, because VIPs have scope host. 4 to 7 act as 0.
     Setting::new("ipv4/conf/all/arp_ignore", 1, Keeps::AnyOf(&[2, 3, 8])),
     Setting::new("ipv4/conf/all/arp_announce", 2, Keeps::Nothing),
 ];
@@ -105,7 +105,7 @@ pub(super) const ACCOUNTING: [Setting; 2] = [
     Setting::new("netfilter/nf_conntrack_events", 1, Keeps::On),
 ];
 
-/// What a configuration asks of conntrack. Packets flow without it.
+/// The conntrack sysctls for a configuration. Packets still flow if they cannot be set.
 pub(super) fn optional(conntrack: &Conntrack) -> Vec<Setting> {
     let defaults = proxy_config::Conntrack::default();
     // Nobody chose the default of the configuration, so it does not replace a value that somebody did choose.
@@ -161,17 +161,17 @@ impl Setting {
         Self { name, value, keeps }
     }
 
-    /// Its path below `/proc/sys/net`.
+    /// The sysctl's path below `/proc/sys/net`.
     pub(super) fn name(&self) -> &'static str {
         self.name
     }
 
-    /// The value that is written if the administrator's does not do.
+    /// The value to write unless the administrator's value is acceptable.
     pub(super) fn value(&self) -> u64 {
         self.value
     }
 
-    /// The value that it should have, if it has `now` and would have `original` without ferrolb.
+    /// The value that the sysctl should have, if it has `now` and would have `original` without ferrolb.
     pub(super) fn target(&self, now: &str, original: &str) -> u64 {
         let (now, original) = (now.parse().ok(), original.parse().ok());
         let kept = match self.keeps {

@@ -1,4 +1,4 @@
-//! Plain files stand for the sysctls, so nothing here has a side effect. The kernel tier has those.
+//! Plain files stand for the sysctls, so nothing here has a side effect. The kernel tier tests the side effects.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::ffi::OsStr;
@@ -17,7 +17,7 @@ const ESTABLISHED: &str = "netfilter/nf_conntrack_tcp_timeout_established";
 const CLOSE_WAIT: &str = "netfilter/nf_conntrack_tcp_timeout_close_wait";
 const ACCEPT_RA: &str = "ipv6/conf/eth0/accept_ra";
 
-/// The sysctls of a machine after its boot, and a state folder.
+/// The sysctls of a machine after its boot, and a state directory.
 struct Host(TempDir);
 
 impl Host {

@@ -38,7 +38,7 @@ impl Connections {
     }
 }
 
-/// A kind of set.
+/// The kinds of nftables sets that hold flow records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Set {
     Flows,
@@ -91,7 +91,7 @@ fn connection(key: &ElementKey) -> Option<Connection> {
     }
 }
 
-/// What is done with a record.
+/// An operation on a flow record.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Change {
     Add,
@@ -100,7 +100,7 @@ pub(crate) enum Change {
     Replace,
 }
 
-/// The sets of one network namespace.
+/// Access to the flow record sets of one network namespace.
 #[derive(Debug)]
 pub(crate) struct Records(Nft<NetlinkSocket>);
 

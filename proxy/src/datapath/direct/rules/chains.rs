@@ -1,4 +1,4 @@
-//! The chains that recognise and record this node's flows. [`super::search`] has those for all other packets.
+//! The chains that recognise and record this node's flows. [`super::search`] has the chains for all other packets.
 
 use super::common::{ACK, FIN, IS_SERVING, IS_TCP, IS_UDP, RST, SEND, SYN, lower_ttl, when};
 use super::headers::{DESTINATION_MAC, GROUP, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
@@ -15,13 +15,13 @@ use crate::linux::nft::rule::Statement::{
 use crate::linux::nft::rule::{Chain, HookPoint, Rule};
 use crate::linux::nft::timeouts::TIMEOUTS;
 
-/// After the filters of others at this hook (0).
+/// The ingress hook priority: after third-party filters, which use 0.
 const PRIORITY: i32 = 100;
 const TAKE: &str = "take";
 
-/// `PACKET_HOST`: the frame is not just flooded, or for a macvlan.
+/// Matches `PACKET_HOST`, which excludes flooded frames and frames for a macvlan.
 const IS_FOR_THIS_NODE: Statement = Is(PacketType, 0);
-/// The same at the port of a bridge, where the type is not known yet.
+/// Like `IS_FOR_THIS_NODE`, on a bridge port, where the packet type is not set yet.
 const IS_FOR_THE_BRIDGE: Statement = InSet(&[InputIndex, DESTINATION_MAC], name::BRIDGED, true);
 
 fn take() -> Rule {
@@ -171,7 +171,7 @@ fn packet(h: &Headers) -> Chain {
     regular(name::packet(f), rules)
 }
 
-/// The first fragment may pass a node twice. The others follow its last departure, which leads to where it stayed.
+/// The chain for IP fragments. The first fragment may pass a node twice; the others follow its last departure, to the node that kept it.
 fn fragment(h: &Headers) -> Chain {
     let [sent, begun, overtaken] =
         [name::fragments, name::begun, name::overtaken].map(|name| name(h.family));
@@ -234,7 +234,7 @@ fn tcp(h: &Headers) -> [Chain; 5] {
             go(name::closed(f)),
         ),
         rule("any other", &[jump(name::unknown(f))]),
-        // A record would keep the connection of another node here for good.
+        // A flow record would pin another node's connection to this node permanently.
         when("no node was asked", &[Is(Priority, NO_GROUP)], go(TAKE)),
         stays.clone(),
     ];
@@ -329,7 +329,7 @@ fn error(h: &Headers) -> Chain {
 mod tests {
     use super::*;
 
-    /// The premises of "No packet loops" in docs/design/steering.md. `datapath::direct` shows those about the elements.
+    /// Checks the premises of "No packet loops" in docs/design/steering.md. `datapath::direct` tests the premises about elements.
     #[test]
     fn a_rule_that_chooses_another_node_lowers_the_ttl_or_follows_a_list() {
         let mut hops = 0;

@@ -1,4 +1,4 @@
-//! Where the rules find things in the packets of each family.
+//! The packet header fields that the steering rules match, for each IP family.
 
 use super::{BUCKETS, PROBE_SOURCE_4, PROBE_SOURCE_6};
 use crate::linux::nft::rule::Field::{self, Addr, InterfaceIndex, Mark, Port, Proto};
@@ -11,7 +11,7 @@ use crate::linux::nft::rule::{Family, IPV4_TTL};
 pub(crate) const DESTINATION_MAC: Selector = Link(0, 6);
 pub(crate) const SOURCE_MAC: Selector = Link(6, 6);
 pub(crate) const TCP_FLAGS: Selector = Transport(13, 1);
-/// Unlike `meta protocol`, this shows the tag of a VLAN, whose frames pass the hook of the parent interface too.
+/// The frame's EtherType. Unlike `meta protocol`, it reveals VLAN-tagged frames, which also pass the parent interface's hook.
 const ETHER_TYPE: Selector = Link(12, 2);
 const ICMP_TYPE: Selector = Transport(0, 1);
 /// The octets of an ICMP error before the packet that it quotes.
@@ -45,7 +45,7 @@ pub(crate) struct Headers {
     pub(crate) is_probe: Statement,
     pub(super) is_fragment: Statement,
     pub(super) has_no_offset: Statement,
-    /// Destination unreachable, or packet too big.
+    /// Matches the ICMP errors "destination unreachable" and "packet too big".
     pub(crate) is_error: [Statement; 2],
     pub(crate) ttl: Selector,
     pub(super) ttl_key: Key,
@@ -61,7 +61,7 @@ pub(crate) struct Headers {
     pub(super) client_type: &'static [Field],
     pub(super) datagram: Key,
     pub(super) datagram_type: &'static [Field],
-    /// It tells the packets of a client apart: by IPv4's identification, and by TCP's sequence number or UDP's checksum.
+    /// The key that identifies one packet of a client, by the IPv4 ID and the TCP sequence number or UDP checksum.
     pub(super) packet: Key,
     pub(super) packet_type: &'static [Field],
     pub(super) by_port: Hashed,
@@ -70,7 +70,7 @@ pub(crate) struct Headers {
     pub(super) by_quoted_address: Hashed,
 }
 
-/// `source` and `protocol` are offsets in the IP header, which ends with the two addresses.
+/// Builds the `Headers` of a family. `source` and `protocol` are offsets in the IP header, which ends with the two addresses.
 macro_rules! headers {
     ($f:expr, source: $source:expr, length: $len:expr, protocol: $protocol:expr, ttl: $ttl:expr, id: $id:expr => $id_type:expr, $($rest:tt)*) => {{
         const SOURCE: Selector = Network($source, $len);
@@ -106,7 +106,7 @@ macro_rules! headers {
     }};
 }
 
-/// From RFC 791, RFC 792, RFC 8200 and RFC 4443.
+/// The IPv4 and IPv6 header layouts, from RFC 791, RFC 792, RFC 8200 and RFC 4443.
 pub(crate) static HEADERS: [Headers; 2] = [
     headers!(Family::V4, source: 12, length: 4, protocol: 9, ttl: IPV4_TTL, id: Network(4, 2) => Port,
         is_family: Is(ETHER_TYPE, 0x0800),

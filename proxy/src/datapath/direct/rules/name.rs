@@ -6,17 +6,17 @@ use crate::datapath::rules::names::names;
 
 /// The MAC address of each interface.
 pub const OWN: &str = "own";
-/// The interface on which its packets leave: itself, or its bridge.
+/// Maps an input interface to the output interface for steered packets: the same interface, or its bridge.
 pub const OUTPUT: &str = "out_interface";
 /// The ports of bridges, each with the MAC address of its bridge.
 pub const BRIDGED: &str = "bridged";
 /// The MAC addresses of the other members.
 pub const MEMBERS: &str = "members";
-/// For each TTL that marks nothing, a lower one. nftables cannot subtract.
+/// Maps each TTL that is not a mark to a lower TTL, because nftables cannot subtract.
 pub const LOWER_TTL: &str = "lower_ttl";
 /// The target for a group and a bucket, unless it is this node.
 pub const BUCKETS: &str = "buckets";
-/// For a group, a bucket and the node that was asked last, the one to ask next. This node comes first.
+/// Maps a group, a bucket and the last node searched for a flow to the next node to search. The search starts at this node.
 pub(crate) const ASK: &str = "ask";
 /// Like [`ASK`], for a next node that gets no SYN: it cannot be reached, or must lose its clients with affinity.
 pub(crate) const ASK_FAILED: &str = "ask_failed";
@@ -24,22 +24,22 @@ pub(crate) const ASK_FAILED: &str = "ask_failed";
 pub(crate) const PATHS: &str = "paths";
 /// Counts the probes that come back, by device and sender.
 pub(crate) const RETURNED: &str = "returned";
-/// Steering 1: the first other node of a group.
+/// Maps a group to its first node other than this one (steering version 1).
 pub const FIRST: &str = "first_node";
-/// Steering 1: the node of a group after this one.
+/// Maps a group to the node that follows this one (steering version 1).
 pub const NEXT: &str = "next_node";
-/// Steering 1: a node of a group that counts as dead.
+/// Maps a group to one of its failed nodes (steering version 1).
 pub const SILENT: &str = "silent_node";
-/// The groups for whose new flows this node has endpoints.
+/// The groups for which this node has endpoints that accept new flows.
 pub const SERVING: &str = "serving";
 /// The groups with affinity.
 pub const STICKY: &str = "sticky";
-/// For those of them that this node serves, the chain that records a client.
+/// Maps each group with affinity that this node serves to the chain that records a client.
 pub const TIMEOUTS: &str = "timeouts";
 
 /// The chain that counts steered packets.
 pub const STEERED: &str = "steered";
-/// The chain that counts second chances.
+/// The chain that counts second chances: searches for the node that has a packet's flow.
 pub const SECOND_CHANCE: &str = "second_chance";
 
 names! {
@@ -47,15 +47,15 @@ names! {
     pub addresses = "addresses4", "addresses6";
     /// The group for a virtual server and an interface.
     pub servers = "servers4", "servers6";
-    /// Those of them at which only open connections are steered.
+    /// The virtual servers at which only open connections are steered.
     pub retired = "retired4", "retired6";
-    /// Steering 1: the virtual servers whose targets have changed lately.
+    /// The virtual servers whose targets changed recently (steering version 1).
     pub changed = "changed4", "changed6";
     /// The TCP connections that this node serves: virtual server and client.
     pub tcp = "tcp4", "tcp6";
-    /// The same for UDP.
+    /// The UDP flows that this node serves: virtual server and client.
     pub udp = "udp4", "udp6";
-    /// The clients with affinity that it serves: virtual server and address.
+    /// The clients with affinity that this node serves: virtual server and client source IP.
     pub clients = "clients4", "clients6";
     pub(crate) closing = "closing4", "closing6";
     pub(super) fragments = "fragments4", "fragments6";

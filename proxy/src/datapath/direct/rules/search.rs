@@ -9,7 +9,7 @@ use crate::linux::nft::rule::Statement::{
 };
 use crate::linux::nft::rule::{Chain, Rule};
 
-/// The TTL with which a packet goes from node to node in steering 1. With one more, a SYN does that to remove their records.
+/// The TTL of a packet that visits each node in steering version 1. A SYN visits them with this TTL plus one, to remove their records.
 const VISIT_TTL: u32 = SECOND_CHANCE_TTL as u32;
 const IS_STICKY: Statement = InSet(GROUP, name::STICKY, true);
 const IS_OF_A_MEMBER: Statement = InSet(&[SOURCE_MAC], name::MEMBERS, true);
@@ -81,7 +81,7 @@ fn new_flow(h: &Headers) -> Chain {
             by_port,
         ),
         first_hop(h, h.by_port),
-        // Nodes learn of a change at different times. This one would masquerade the packet, or drop it under Local.
+        // Nodes learn of a change at different times. This node would masquerade the packet, or drop it with a Local policy.
         last_hop(
             "the sender takes this node for a target",
             &[InSet(GROUP, name::SERVING, false)],
@@ -115,7 +115,7 @@ fn last_hop(comment: &'static str, condition: &[Statement], h: &Headers, keys: H
     when(comment, &[condition, &hop].concat(), go(SEND))
 }
 
-/// `is_old` matches the packets that cannot begin a flow.
+/// The rules that search for the node that has a packet's flow. `is_old` matches the packets that cannot begin a flow.
 fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
     let is_returned = Is(h.ttl, ttl::RETURNED);
     let ask = |condition: &[Statement], key, chain| {
@@ -157,7 +157,7 @@ fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
     rules.extend(ask(&[is_returned], keys.after_source, SEND));
     let searched = name::searched(h.family);
     rules.extend([
-        // A target that lacks the address routes the packet back to its owner. That turns the mark of a last hop into that of a return.
+        // A target without the VIP routes the packet back to the VIP's owner, which decrements the TTL from `LAST_HOP` to `RETURNED`.
         when(
             "it goes in a circle",
             &[is_returned, InSet(h.packet, searched, true)],
@@ -197,7 +197,7 @@ fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
             &[&[IS_OF_A_MEMBER], &begin_visits[..]].concat(),
             go(name::SECOND_CHANCE),
         ),
-        // The sender has asked all nodes that may know it, and this node's buckets may be the older ones.
+        // The sender has already searched all nodes that may have the flow, and this node's buckets may be outdated.
         when(
             "a new flow for this target",
             &[IS_OF_A_MEMBER, IS_SERVING, IS_UDP],

@@ -107,7 +107,7 @@ fn excluded_ranges_are_left_alone() {
     );
     place(&mut harness, "203.0.113.5", 80);
     assert_eq!(harness.restart(), []);
-    // What ferrolb itself programmed in there is removed with its Service.
+    // An IP that ferrolb itself programmed in an excluded CIDR is removed with its Service.
     let own = balanced(service("own"), "203.0.113.6");
     harness.change(served(&own, &["a1"]));
     harness

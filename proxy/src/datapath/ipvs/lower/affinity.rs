@@ -1,5 +1,5 @@
-//! What a Service with `sessionAffinity: ClientIP` needs to keep a client at all its addresses: numbers for its ports and endpoints, and an
-//! affinity server for each real server. [`crate::datapath::ipvs::rules::affinity`] has the rules that use them.
+//! The objects that extend `sessionAffinity: ClientIP` across all IPs of a Service: numbers for its ports and endpoints, and an affinity
+//! server for each real server. [`crate::datapath::ipvs::rules::affinity`] has the rules that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,7 +22,7 @@ use crate::plan::{FrontKey, PortPlan, ServicePlan};
 #[doc(hidden)]
 pub use crate::compat::aliases::Loose;
 
-/// The most real servers of one Service. Each costs an affinity server and three elements, and no Service may take all marks.
+/// The limit on a Service's real servers for affinity. Each costs an affinity server and three elements, and no Service may take all marks.
 const MAX_AFFINITY_SERVERS_PER_SERVICE: usize = 4096;
 
 /// Why a client may reach another endpoint at each address of a Service.
@@ -30,7 +30,7 @@ const MAX_AFFINITY_SERVERS_PER_SERVICE: usize = 4096;
 pub enum AffinityLimit {
     /// The Service has too many real servers.
     TooLarge,
-    /// Other Services have all marks.
+    /// Other Services use all firewall marks for affinity.
     NoMarks,
 }
 
@@ -50,16 +50,16 @@ impl fmt::Display for AffinityLimit {
     }
 }
 
-/// What a Service needs for affinity.
+/// The virtual servers and nftables elements that implement a Service's session affinity.
 #[derive(Debug, Default)]
 pub(super) struct Affinity {
-    /// Each affinity server, after the virtual server that it belongs to.
+    /// Pairs of a virtual server and one of its affinity servers.
     pub(super) affinity_servers: Vec<(VirtualServerId, Wanted)>,
     pub(super) elements: Vec<Item>,
     pub(super) limit: Option<AffinityLimit>,
 }
 
-/// The parts for affinity of a Service. `ports` has the virtual servers of each of its ports.
+/// Builds the affinity servers and elements of a Service. `ports` has the virtual servers of each of its ports.
 pub(super) fn lower(
     key: &ObjectKey,
     plan: &ServicePlan,
@@ -74,7 +74,7 @@ pub(super) fn lower(
         kept: BTreeSet::new(),
         out: Affinity::default(),
     };
-    // IPVS needs no help with one persistent server in each family.
+    // IPVS persistence alone is enough for a port with one persistent virtual server per family.
     let timeout = |(port, all): &(&PortPlan, Vec<&Wanted>)| {
         let forgets = || all.iter().any(|one| one.server.persistence.is_none());
         plan.affinity
@@ -103,7 +103,7 @@ struct AffinityBuilder<'a> {
 }
 
 impl AffinityBuilder<'_> {
-    /// The mark or number of a part of a port. The kernel has it under one of these keys.
+    /// Assigns a mark or number to `part` of a port, reusing the one that the kernel has under any of `keys`.
     fn give(&mut self, port: &PortPlan, part: Part, keys: &[ElementKey]) -> Option<u32> {
         let holder = holder(self.key, port, part);
         self.kept.insert(holder.clone());
@@ -187,7 +187,7 @@ impl AffinityBuilder<'_> {
         Some(())
     }
 
-    /// Numbers the endpoints that new connections may reach. One that only stays keeps its number, because it may come back.
+    /// Numbers the endpoints that new connections may reach. A draining endpoint keeps its number, because it may come back.
     fn endpoints(
         &mut self,
         port: &PortPlan,
@@ -311,9 +311,9 @@ fn marked(set: &'static str, to: FrontKey, mark: u32) -> Item {
     item(set, [addr, protocol, port, Key::Number(mark)], None)
 }
 
-/// The numbers of a port's addresses, in the bits of [`HOME`]. Each follows from its address where possible, so that it stays when others
-/// come and go. An address with two virtual servers of the port has none, because rules know only the address after IPVS.
-/// Nor has one whose server cannot be persistent.
+/// Numbers a port's IPs, in the bits of [`HOME`]. Each number derives from its IP where possible, so it is stable when other IPs change. An
+/// IP with two virtual servers of the port gets no number, because rules see only the IP after IPVS. Nor does an IP whose virtual server
+/// cannot be persistent.
 fn homes(fronts: impl Iterator<Item = FrontKey>) -> BTreeMap<IpAddr, u32> {
     let mut may_be_home: BTreeMap<IpAddr, bool> = BTreeMap::new();
     for front in fronts {

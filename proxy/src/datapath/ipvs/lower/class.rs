@@ -1,4 +1,4 @@
-//! How the table expresses the treatment of a front: the class that decides on a new connection, and the masquerade class.
+//! Chooses a virtual server's two classes (nftables chains): one accepts or refuses new connections, and one decides on SNAT.
 //!
 //! The layout keeps affinity and port translation working for clients. Under externalTrafficPolicy Local, the server on the
 //! address holds the endpoints of this node. Traffic from the node and its pods is marked and reaches a second server that holds
@@ -8,7 +8,7 @@ use crate::datapath::rules::class;
 use crate::linux::nft::rule::{Family, Verdict};
 use crate::plan::{Clients, Masquerade, Served};
 
-/// Class of the key.
+/// The verdict for new connections to a virtual server.
 pub(super) fn verdict(served: &Served, family: Family) -> Verdict {
     match (served.clients, served.inside_reaches_all) {
         (Clients::Served, false) => Verdict::Accept,
@@ -19,7 +19,7 @@ pub(super) fn verdict(served: &Served, family: Family) -> Verdict {
     }
 }
 
-/// Masquerade class of the key. `None`: the one that every service address has unless an element says otherwise.
+/// The chain that decides on SNAT for a virtual server. `None` means the default chain for Service IPs, which needs no element.
 pub(super) fn masquerade(served: &Served, family: Family) -> Option<&'static str> {
     Some(match served.masquerade {
         Masquerade::Outsiders if served.bind => return None,

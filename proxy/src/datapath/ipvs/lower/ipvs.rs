@@ -1,4 +1,4 @@
-//! Virtual and real servers, as values.
+//! Constructors for the desired IPVS virtual and real servers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ const FALLBACK: u32 = 0x0008;
 const BY_PORT: u32 = 0x0010;
 /// `FTPPORT` of `linux/ip_vs.h`.
 const FTP_PORT: u16 = 21;
-/// For clients that stay with one endpoint of a server that is not persistent.
+/// The scheduler that provides session affinity on a virtual server that is not persistent.
 const SOURCE_HASH: Scheduler = Scheduler {
     name: "sh",
     by_port: false,
@@ -28,29 +28,29 @@ const SOURCE_HASH: Scheduler = Scheduler {
 /// The size of the table of `sh`, unless the kernel was built with another `CONFIG_IP_VS_SH_TAB_BITS`.
 const SH_TABLE_SLOTS: u64 = 256;
 
-/// Almost no virtual server has endpoints that only stay, so they share this.
+/// A shared empty set for `Wanted::stay`, because almost no virtual server has draining endpoints.
 pub(super) static NO_ENDPOINTS: LazyLock<Arc<BTreeSet<SocketAddr>>> = LazyLock::new(Arc::default);
 
 /// Virtual servers with their real servers.
 pub type Servers = LiteMap<VirtualServerId, Wanted>;
 
-/// What the kernel should hold for one virtual server.
+/// The desired state of one virtual server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     /// The virtual server.
     pub server: VirtualServer,
-    /// Its real servers.
+    /// The virtual server's real servers.
     pub reals: Arc<Reals>,
-    /// Endpoints that exist, but that the traffic policy does not use, and endpoints that left a short time ago. A real server for
-    /// one of them stays with weight 0 if the kernel has it, so that its connections outlive the change. It is never created. All
-    /// fronts of a port share the endpoints that exist.
+    /// Endpoints that exist, but that the traffic policy does not use, and endpoints that left a short time ago. A real server for one of
+    /// them stays with weight 0 if the kernel has it, so that its connections outlive the change. It is never created. All virtual servers
+    /// of a port share the endpoints that exist.
     pub stay: Arc<BTreeSet<SocketAddr>>,
-    /// Whether its connections have an end that can be waited for, as those of TCP have.
+    /// Whether the virtual server's connections can be drained, as TCP connections can.
     pub drains: bool,
 }
 
 impl Wanted {
-    /// Whether the kernel holds this.
+    /// Whether a virtual server in the kernel matches this desired state, ignoring draining real servers.
     pub fn is(&self, (server, held): &(VirtualServer, Arc<Reals>)) -> bool {
         let mut rest = held.values().filter(|real| !self.stays(real));
         *server == self.server
@@ -58,7 +58,7 @@ impl Wanted {
             && rest.next().is_none()
     }
 
-    /// Whether its real servers have different weights, to no effect.
+    /// Whether the real servers have different weights that the scheduler ignores.
     pub fn ignores_weights(&self) -> bool {
         differ(&self.reals)
             && self
@@ -83,13 +83,13 @@ pub fn address_id((addr, port, protocol): FrontKey) -> VirtualServerId {
     }
 }
 
-/// Whether the server on a key may be persistent. IPVS takes one on TCP port 21 for FTP, and gives it port 20 and every unprivileged
-/// port of the address that has no server of its own (`ip_vs_service_find`, `ip_vs_sched_persist`).
+/// Whether a virtual server may be persistent. IPVS treats a persistent one on TCP port 21 as FTP, and gives it port 20 and every
+/// unprivileged port of the address that has no server of its own (`ip_vs_service_find`, `ip_vs_sched_persist`).
 pub(super) fn may_persist((_, port, protocol): FrontKey) -> bool {
     (port, protocol) != (FTP_PORT, Protocol::Tcp)
 }
 
-/// The server on an address.
+/// Builds the virtual server for an IP, port and protocol.
 pub fn ordinary(key: FrontKey, scheduler: Scheduler, persistence: Option<u32>) -> VirtualServer {
     let server = |affinity| transient(address_id(key), scheduler, affinity);
     match may_persist(key) {
@@ -101,7 +101,7 @@ pub fn ordinary(key: FrontKey, scheduler: Scheduler, persistence: Option<u32>) -
     }
 }
 
-/// The server behind a firewall mark. A persistent one would not translate ports (`ip_vs_sched_persist`).
+/// Builds the virtual server behind a firewall mark. A persistent one would not translate ports (`ip_vs_sched_persist`).
 pub fn marked(mark: u32, family: Family, scheduler: Scheduler, affinity: bool) -> VirtualServer {
     transient(
         VirtualServerId::Fwmark { mark, family },
@@ -110,7 +110,7 @@ pub fn marked(mark: u32, family: Family, scheduler: Scheduler, affinity: bool) -
     )
 }
 
-/// A server that is not persistent. Its affinity is a hash of the client's address, for clients that the rules do not remember.
+/// Builds a non-persistent virtual server. With `affinity` it hashes the source IP, for clients that the rules do not remember.
 fn transient(id: VirtualServerId, scheduler: Scheduler, affinity: bool) -> VirtualServer {
     let stays = scheduler.hashes() && !scheduler.by_port;
     let scheduler = if affinity && !stays {
@@ -127,7 +127,7 @@ fn transient(id: VirtualServerId, scheduler: Scheduler, affinity: bool) -> Virtu
     }
 }
 
-/// The server with another scheduler.
+/// Returns `server` with its scheduler replaced.
 pub fn with(server: VirtualServer, scheduler: Scheduler) -> VirtualServer {
     VirtualServer {
         scheduler: scheduler.name.into(),
@@ -153,14 +153,14 @@ fn differ(reals: &Reals) -> bool {
     weights(reals).min() != weights(reals).max()
 }
 
-/// The real servers with weights that give them their shares on this virtual server. `sh` gives each of them as many slots as its weight
-/// says, in turn until there are no more (`ip_vs_sh_reassign`). So a large weight would take them all.
+/// Scales the weights of `reals` if the virtual server uses `sh`. That scheduler gives each real server as many slots as its weight, in
+/// turn, until the table is full (`ip_vs_sh_reassign`), so one large weight would take all slots.
 pub fn weighed(mut reals: Arc<Reals>, server: &VirtualServer) -> Arc<Reals> {
     if server.scheduler != SOURCE_HASH.name || weights(&reals).all(|weight| weight == 1) {
         return reals;
     }
     let sum: u64 = weights(&reals).sum();
-    // Each has one slot in any case.
+    // Each real server gets at least one slot.
     let spare = match differ(&reals) {
         true => SH_TABLE_SLOTS.saturating_sub(reals.len() as u64),
         false => 0,
@@ -175,7 +175,7 @@ pub fn weighed(mut reals: Arc<Reals>, server: &VirtualServer) -> Arc<Reals> {
     reals
 }
 
-/// A real server.
+/// Builds the real server for an endpoint.
 pub fn real(addr: SocketAddr, weight: u32, way: Way) -> RealServer {
     RealServer {
         addr,
@@ -207,7 +207,7 @@ mod tests {
             let addr = |port| SocketAddr::from(([10, 0, 0, 1], port));
             let reals = (1..).zip(&asked).map(|(n, weight)| (addr(n), real(addr(n), *weight, Way::Translate)));
             let reals = weighed(Arc::new(reals.collect()), &marked(1, Family::V4, SOURCE_HASH, false));
-            // As the kernel fills its table. One that drains has a slot too, from which it falls back.
+            // Fill the table as the kernel does. A draining real server has a slot too, from which the scheduler falls back.
             let turns = reals.values().flat_map(|real| std::iter::repeat_n(real, real.weight.max(1) as usize));
             let slots: Vec<_> = turns.cycle().take(SH_TABLE_SLOTS as usize).filter(|real| real.weight > 0).collect();
             for (real, weight) in reals.values().zip(&asked) {

@@ -1,10 +1,10 @@
 //! Endpoints that left their Service while they were running: their Pod lost a label, or was deleted without a grace period.
 //!
-//! Their TCP connections may go on for as long as their Pod has to terminate. An EndpointSlice does not say how long that is, so
-//! without the Pod they get Kubernetes' default. Whatever was terminating when it left is gone, and so is its real server.
+//! Their TCP connections may drain for the Pod's termination grace period. An EndpointSlice does not include that period, so without the
+//! Pod they get Kubernetes' default. An endpoint that was terminating when it left has exited, so its real server is removed.
 //!
-//! A Pod that is terminating on a node that does not answer stays in the slices, and nobody resets its connections. It gets the same
-//! time from then on. An endpoint on a Down node gets no time.
+//! A terminating Pod on an unresponsive node stays in the slices, and nothing resets its connections. Its grace period starts once both
+//! conditions hold. An endpoint on a Down node gets no grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -19,39 +19,39 @@ use crate::datapath::kernel::Observed;
 use crate::plan::{Backend, ServicePlan};
 use crate::state::FailedEndpoints;
 
-/// The clock, and how long connections to an endpoint that left may go on.
+/// The current time, and the default drain period for removed endpoints.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
-    /// Now.
+    /// The current time.
     pub now: Instant,
-    /// The time that such connections have if their Pod names none.
+    /// How long connections to a removed endpoint may drain if its Pod specifies no grace period.
     pub drain: Duration,
 }
 
-/// What is known of the endpoints of one Service.
+/// The drain state of one Service's endpoints.
 #[derive(Debug, Clone, Default)]
 struct EndpointHistory {
-    /// When the time of each endpoint that left is over. One whose removal fails must not get more time, so it stays here while the
-    /// kernel has it.
+    /// The drain deadline of each removed endpoint. An entry stays while the kernel has the real server, so that a failed removal does not
+    /// extend the deadline.
     leavers: BTreeMap<SocketAddr, Instant>,
     /// Endpoints that are terminating.
     terminating: BTreeSet<IpAddr>,
-    /// Endpoints whose Pods have another time than the default.
+    /// The grace periods of the endpoints whose Pods do not use the default.
     graces: BTreeMap<IpAddr, Duration>,
-    /// When the next leaver is to be removed.
+    /// The earliest future deadline in `leavers`.
     next: Option<Instant>,
 }
 
-/// The Services with endpoints that left, are terminating, or have a time of their own.
+/// The Services with endpoints that were removed, are terminating, or have a non-default grace period.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Leaving {
     services: BTreeMap<ObjectKey, EndpointHistory>,
-    /// Those from which an endpoint is to be removed, by the time.
+    /// The Services with a draining endpoint, ordered by their next deadline.
     order: BTreeSet<(Instant, ObjectKey)>,
 }
 
 impl Leaving {
-    /// Keeps the endpoints that left a Service among those that may stay in the kernel.
+    /// Adds a Service's removed endpoints to the `stay` sets of its virtual servers until their drain deadlines.
     pub(super) fn keep(
         &mut self,
         key: &ObjectKey,
@@ -122,7 +122,6 @@ impl Leaving {
         }
     }
 
-    /// Forgets a Service.
     pub(super) fn remove(&mut self, key: &ObjectKey) {
         self.forget(key);
     }
@@ -140,7 +139,7 @@ impl Leaving {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// The Services of which an endpoint is to be removed now.
+    /// The Services with an endpoint whose drain deadline has passed.
     pub(super) fn due(&self, now: Instant) -> BTreeSet<ObjectKey> {
         let due = self.order.iter().take_while(|(at, _)| *at <= now);
         due.map(|(_, key)| key.clone()).collect()

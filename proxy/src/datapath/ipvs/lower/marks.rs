@@ -17,17 +17,17 @@ use crate::linux::ipvs::VirtualServerId;
 use crate::linux::nft::rule::{ElementKey, Family, Value};
 use crate::plan::PortPlan;
 
-/// Who has a mark: a Service, the name (empty for an unnamed one), number and protocol of its port, and a part of that port.
+/// The owner of a mark: a Service, the name (empty for an unnamed one), number and protocol of its port, and a part of that port.
 pub type Holder = (ObjectKey, SmolStr, u16, Protocol, Part);
 
-/// A port, or a part of it.
+/// The part of a Service port that a mark identifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// The port itself.
     Port,
-    /// One of its endpoints.
+    /// One endpoint of the port.
     Endpoint(SocketAddr),
-    /// One real server of one of its virtual servers.
+    /// One real server of one of the port's virtual servers.
     AffinityServer(VirtualServerId, SocketAddr),
 }
 
@@ -40,7 +40,7 @@ impl Part {
     }
 }
 
-/// A part of a port of a Service.
+/// Builds the key under which `part` of a Service port holds its mark.
 pub fn holder(service: &ObjectKey, port: &PortPlan, part: Part) -> Holder {
     (
         service.clone(),
@@ -51,7 +51,7 @@ pub fn holder(service: &ObjectKey, port: &PortPlan, part: Part) -> Holder {
     )
 }
 
-/// The assigned marks.
+/// The allocator of firewall marks.
 #[derive(Debug, Clone)]
 pub struct Marks {
     range: Range<u32>,
@@ -60,12 +60,12 @@ pub struct Marks {
     /// All marks below this one are taken.
     lowest: u32,
     found: BTreeMap<ElementKey, u32>,
-    /// The marks among them.
+    /// The marks in `found`, which were read from the kernel and are reserved for adoption.
     reserved: BTreeSet<u32>,
 }
 
 impl Marks {
-    /// No mark assigned yet. Marks come from this range.
+    /// Creates an allocator for the marks in `range`, with none assigned.
     pub fn new(range: Range<u32>) -> Self {
         Self {
             lowest: range.start.max(1),
@@ -101,7 +101,7 @@ impl Marks {
         self.given.get(holder).or_else(adopted).copied()
     }
 
-    /// Gives a holder that mark, else the lowest that is free both here and in the kernel. `None` if the range is used up.
+    /// Assigns a holder its existing mark, or else the lowest that is free both here and in the kernel. `None` if the range is exhausted.
     pub fn give(&mut self, holder: Holder, keys: &[ElementKey], held: &Observed) -> Option<u32> {
         let mark = self.of(&holder, keys).or_else(|| self.free(held))?;
         self.given.insert(holder, mark);

@@ -1,8 +1,8 @@
-//! Plans as IPVS virtual servers, addresses on `kube-ipvs0` and nftables elements. Each plan is lowered separately ([`service`]).
+//! Lowers plans to IPVS virtual servers, addresses on `kube-ipvs0` and nftables elements. Each plan is lowered separately ([`service`]).
 //! This module combines the results and counts how many Services need an address or an element.
 //!
-//! It makes no decision that a plan could contain. It knows nothing about the kernel's state, except that it does not reuse a
-//! mark that is still in use there.
+//! Lowering makes no decision that a plan could contain. It ignores the kernel's state, except to avoid reusing a mark that is still in use
+//! and to keep draining real servers.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,10 +40,10 @@ use marks::Marks;
 use nft::Item;
 use service::{LoweredService, Schedulers};
 
-/// What a change may have affected. A diff compares only this.
+/// The objects that a change may have affected. A diff compares only these objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Touched {
-    /// Service addresses.
+    /// Service IPs.
     pub addresses: BTreeSet<IpAddr>,
     /// Virtual servers.
     pub servers: BTreeSet<VirtualServerId>,
@@ -54,7 +54,7 @@ pub struct Touched {
 }
 
 impl Touched {
-    /// Adds everything of a Service.
+    /// Adds a Service's IPs, virtual servers and elements.
     fn service(&mut self, service: &LoweredService) {
         self.addresses.extend(service.addresses());
         self.servers.extend(service.servers().keys());
@@ -64,14 +64,13 @@ impl Touched {
             .for_each(|(set, vip)| self.element(set, &vip));
     }
 
-    /// Adds some elements.
     fn items<'a>(&mut self, items: impl IntoIterator<Item = &'a Item>) {
         for (set, element) in items {
             self.element(set, element);
         }
     }
 
-    /// Adds all of another.
+    /// Adds all objects of `other`.
     pub fn extend(&mut self, mut other: Self) {
         self.addresses.append(&mut other.addresses);
         self.servers.append(&mut other.servers);
@@ -84,7 +83,7 @@ impl Touched {
         }
     }
 
-    /// Adds what an operation changes.
+    /// Adds the object that an operation changes.
     pub fn object_of(&mut self, op: &Op) {
         match op {
             Op::AddAddress(addr) | Op::DelAddress(addr) => _ = self.addresses.insert(*addr),
@@ -98,7 +97,7 @@ impl Touched {
         }
     }
 
-    /// Whether it has what an operation changes.
+    /// Whether the object that an operation changes is included.
     pub fn has_object_of(&self, op: &Op) -> bool {
         match op {
             Op::AddAddress(addr) | Op::DelAddress(addr) => self.addresses.contains(addr),
@@ -122,31 +121,31 @@ impl Touched {
     }
 }
 
-/// Everything that should be in the kernel.
+/// The desired kernel state for all Services.
 #[derive(Debug, Clone)]
 pub struct Lowered {
     services: BTreeMap<ObjectKey, LoweredService>,
     /// The Services on each address.
     users: BTreeMap<IpAddr, SmallSet<ObjectKey>>,
-    /// The elements that several Services may need, or none. Those of a virtual server are in its Service.
+    /// Reference counts of the shared and global elements. A virtual server's own elements are stored with its Service.
     shared: BTreeMap<&'static str, BTreeMap<Element, usize>>,
     owners: BTreeMap<VirtualServerId, ObjectKey>,
     globals: BTreeSet<Item>,
     marks: Marks,
     /// Services that lack a mark.
     unmarked: BTreeSet<ObjectKey>,
-    /// The marks for affinity, and the Services that lack one of those.
+    /// The allocator of affinity marks. The next field has the Services that are waiting for such a mark.
     sticky: Marks,
     without_affinity_marks: BTreeSet<ObjectKey>,
-    /// Schedulers that the kernel lacks, by name. Services that ask for one get the usual one.
+    /// The names of the schedulers that are missing from the kernel. Services that request one get the default scheduler.
     lacking: BTreeSet<&'static str>,
-    /// The usual one, as configured.
+    /// The configured default scheduler.
     configured: Scheduler,
     leaving: Leaving,
 }
 
 impl Lowered {
-    /// Empty. Marks come from this range.
+    /// Creates an empty desired state that allocates firewall marks from `marks`.
     pub fn new(marks: Range<u32>) -> Self {
         let sticky = super::rules::affinity::MARKS;
         Self {
@@ -165,8 +164,7 @@ impl Lowered {
         }
     }
 
-    /// Notes which schedulers the kernel turned out to lack, or that none is known to be lacking. Returns the Services that must
-    /// be lowered again.
+    /// Replaces the set of schedulers that are known to be missing from the kernel. Returns the Services that must be lowered again.
     pub fn set_lacking(&mut self, lacking: BTreeSet<&'static str>) -> BTreeSet<ObjectKey> {
         let before = std::mem::replace(&mut self.lacking, lacking);
         let changed: BTreeSet<&str> = before
@@ -191,7 +189,7 @@ impl Lowered {
         }
     }
 
-    /// A virtual server with a scheduler that it should have and the kernel lacks.
+    /// A virtual server that should use the missing `scheduler`, for testing whether the kernel has that scheduler now.
     pub fn trial(&self, scheduler: &str) -> Option<VirtualServer> {
         let mut all = self.services.values();
         all.find_map(|service| {
@@ -209,7 +207,7 @@ impl Lowered {
         &self.lacking
     }
 
-    /// Remembers the marks that a predecessor assigned. Call it before the first [`Lowered::update`].
+    /// Remembers the marks that the previous agent assigned. Call it before the first [`Lowered::update`].
     pub fn adopt(&mut self, held: &Observed) {
         self.marks.adopt(held, &[set::mark]);
         self.sticky.adopt(
@@ -223,7 +221,7 @@ impl Lowered {
         );
     }
 
-    /// Every port with an adopted mark has asked for it by now, so the remaining found marks are free.
+    /// Frees the previous agent's unclaimed marks. Call this once every Service has been lowered.
     pub fn adopted(&mut self) {
         self.marks.settled();
         self.sticky.settled();
@@ -236,12 +234,12 @@ impl Lowered {
         }
     }
 
-    /// When the time of an endpoint that left is over.
+    /// The next drain deadline of a removed endpoint.
     pub fn next_leaver(&self) -> Option<Instant> {
         self.leaving.next()
     }
 
-    /// The Services with an endpoint whose time is over. Lower them again.
+    /// The Services with an endpoint whose drain deadline has passed. Lower them again.
     pub fn left(&self, now: Instant) -> BTreeSet<ObjectKey> {
         self.leaving.due(now)
     }
@@ -257,7 +255,7 @@ impl Lowered {
         lucky.into_iter().flatten().flatten().cloned()
     }
 
-    /// Lowers an update, and the Services with an endpoint whose time is over or that can get a mark now. `plan` gives their plans.
+    /// Lowers an update, and the Services that reached a drain deadline or can get a mark now. `plan` looks up their plans.
     pub fn take_in(
         &mut self,
         update: Update,
@@ -277,7 +275,7 @@ impl Lowered {
         touched
     }
 
-    /// Lowers these plans.
+    /// Lowers the `planned` Services, and adds the affected objects to `touched`.
     pub fn update(
         &mut self,
         planned: Planned,
@@ -311,7 +309,7 @@ impl Lowered {
             };
             outputs.push((key, output));
         }
-        // All old outputs are removed before a new one is added, because a key may move from one Service to another.
+        // All old outputs are removed before a new one is added, because a virtual server may move from one Service to another.
         for key in planned.keys() {
             if let Some(old) = self.services.remove(key) {
                 touched.service(&old);
@@ -328,7 +326,7 @@ impl Lowered {
         touched.services.extend(planned);
     }
 
-    /// Sets the ranges that belong to no Service.
+    /// Sets the CIDRs that belong to no single Service, such as the pod and ClusterIP ranges.
     pub fn set_ranges(&mut self, ranges: &[FamilyRanges], touched: &mut Touched) {
         let globals: BTreeSet<Item> = ranges.iter().flat_map(nft::globals).collect();
         let old = std::mem::replace(&mut self.globals, globals.clone());
@@ -337,14 +335,14 @@ impl Lowered {
         self.add_items(&globals);
     }
 
-    /// Everything that should be there.
+    /// All objects that should be in the kernel.
     pub fn everything(&self) -> Touched {
         let mut all = self.touch(self.services.keys());
         all.items(&self.globals);
         all
     }
 
-    /// Everything that these Services need.
+    /// All kernel objects that these Services need.
     pub fn touch<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) -> Touched {
         let mut touched = Touched::default();
         for (key, service) in keys
@@ -357,7 +355,7 @@ impl Lowered {
         touched
     }
 
-    /// What each Service needs in the kernel.
+    /// The desired kernel state of each Service.
     pub fn services(&self) -> impl Iterator<Item = (&ObjectKey, &LoweredService)> {
         self.services.iter()
     }
@@ -382,7 +380,7 @@ impl Lowered {
         self.owners.get(id)
     }
 
-    /// The virtual server that an affinity server belongs to. Any other belongs to itself.
+    /// The virtual server that an affinity server belongs to. Any other `id` is returned unchanged.
     pub fn original(&self, id: VirtualServerId) -> VirtualServerId {
         let service = self.owner(&id).and_then(|key| self.service(key));
         service.and_then(|s| s.original(&id)).unwrap_or(id)
@@ -393,7 +391,7 @@ impl Lowered {
         self.owners.values()
     }
 
-    /// The virtual server after the given one, in a circle. `None` if there is none.
+    /// The virtual server after the given one, wrapping around. `None` if there is none.
     pub fn server_after(&self, id: Option<&VirtualServerId>) -> Option<VirtualServerId> {
         let after = id.and_then(|id| {
             let mut rest = self.owners.range((Bound::Excluded(*id), Bound::Unbounded));
@@ -404,7 +402,7 @@ impl Lowered {
             .map(|(id, _)| *id)
     }
 
-    /// The element with a key.
+    /// The desired element under `key` in a set or map.
     pub fn element(&self, set: &str, key: &ElementKey) -> Option<Cow<'_, Element>> {
         if let Some(Key::Addr(addr)) = key.parts().next()
             && let (of, vip) = nft::vip(addr)
@@ -428,7 +426,7 @@ impl Lowered {
         (element.key == *key).then_some(Cow::Borrowed(element))
     }
 
-    /// What a Service needs in the kernel.
+    /// The desired kernel state of one Service.
     pub fn service(&self, key: &ObjectKey) -> Option<&LoweredService> {
         self.services.get(key)
     }

@@ -1,4 +1,4 @@
-//! One plan as addresses, virtual servers and elements.
+//! Lowers one Service's plan to local IPs, IPVS virtual servers and nftables elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -37,15 +37,15 @@ pub struct LoweredService {
     pub addresses: Box<[IpAddr]>,
     #[doc(hidden)]
     pub servers: Servers,
-    /// The other elements of sets and maps, in order.
+    /// The Service's nftables elements, sorted, excluding the `vip` elements.
     elements: Box<[Item]>,
     /// Ports without a firewall mark because all are in use: number and protocol.
     unmarked: Vec<(u16, Protocol)>,
-    /// The scheduler that it should have. `None`: the usual one.
+    /// The scheduler that the Service requests, or `None` for the default.
     wanted: Option<Scheduler>,
-    /// It should have one that the kernel lacks.
+    /// Set if the requested scheduler is missing from the kernel.
     lacks: Option<MissingScheduler>,
-    /// Why its affinity does not hold across addresses.
+    /// Why session affinity does not hold across the Service's IPs.
     affinity_limit: Option<AffinityLimit>,
     /// The virtual server that each affinity server belongs to.
     originals: BTreeMap<VirtualServerId, VirtualServerId>,
@@ -54,9 +54,9 @@ pub struct LoweredService {
 /// A scheduler that the kernel lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MissingScheduler {
-    /// The scheduler.
+    /// The requested scheduler.
     pub wanted: Scheduler,
-    /// The one that the Service has instead.
+    /// The scheduler that the Service uses instead.
     pub given: Scheduler,
 }
 
@@ -82,17 +82,17 @@ impl LoweredService {
         &self.servers
     }
 
-    /// The virtual servers in which endpoints that left may stay for a while.
+    /// The virtual servers in which removed endpoints may drain.
     pub(super) fn draining_mut(&mut self) -> impl Iterator<Item = (&VirtualServerId, &mut Wanted)> {
         self.servers.iter_mut().filter(|(_, wanted)| wanted.drains)
     }
 
-    /// The scheduler that it should have and the kernel lacks.
+    /// The requested scheduler and its substitute, if the kernel is missing the requested one.
     pub fn lack(&self) -> Option<MissingScheduler> {
         self.lacks
     }
 
-    /// The scheduler that it should have. `None`: the usual one.
+    /// The scheduler that the Service requests, or `None` for the default.
     pub fn wanted(&self) -> Option<Scheduler> {
         self.wanted
     }
@@ -102,17 +102,17 @@ impl LoweredService {
         &self.unmarked
     }
 
-    /// Why its affinity does not hold across addresses, if it does not.
+    /// Why session affinity does not hold across the Service's IPs, if it does not.
     pub fn loose(&self) -> Option<AffinityLimit> {
         self.affinity_limit
     }
 
-    /// The virtual server that one of its affinity servers belongs to.
+    /// The virtual server that an affinity server belongs to.
     pub fn original(&self, affinity_server: &VirtualServerId) -> Option<VirtualServerId> {
         self.originals.get(affinity_server).copied()
     }
 
-    /// The virtual servers of one of its ports.
+    /// The virtual servers of one Service port, including its fwmark servers.
     fn servers_of(&self, port: &PortPlan) -> Vec<&Wanted> {
         let ids = port.served().flat_map(|(front, _)| {
             let key = (front.addr, front.port, port.protocol);
@@ -129,7 +129,7 @@ impl LoweredService {
         ids.iter().filter_map(|id| self.servers.get(id)).collect()
     }
 
-    /// Adds what its affinity needs. Its other servers must be complete, with the endpoints that may stay.
+    /// Adds the affinity servers and elements. The Service's other virtual servers must be complete, including draining endpoints.
     pub(super) fn add_affinity(
         &mut self,
         key: &ObjectKey,
@@ -154,12 +154,12 @@ impl LoweredService {
         self.elements = in_order(affinity.elements);
     }
 
-    /// Its elements of sets and maps, without those for its addresses.
+    /// The Service's nftables elements, excluding the `vip` elements.
     pub fn elements(&self) -> &[Item] {
         &self.elements
     }
 
-    /// The elements for its addresses.
+    /// The `vip` set elements for the Service's IPs.
     pub fn vips(&self) -> impl Iterator<Item = Item> {
         self.addresses.iter().copied().map(nft::vip)
     }
@@ -172,7 +172,7 @@ impl LoweredService {
         Some(&self.elements.get(at.ok()?)?.1)
     }
 
-    /// Its report, as if it were not in the kernel yet.
+    /// The Service's report, with `is_programmed` set to false.
     pub fn report(&self, key: &ObjectKey) -> ServiceReport {
         ServiceReport {
             is_programmed: false,
@@ -182,7 +182,7 @@ impl LoweredService {
         }
     }
 
-    /// What the Service asks for and the kernel does not do.
+    /// One problem for each feature that the Service requests and the kernel does not provide.
     pub fn problems(&self, key: &ObjectKey) -> impl Iterator<Item = Problem> {
         let subject = Subject::object_of(Kind::Service, key.clone());
         let about = subject.clone();
@@ -216,7 +216,7 @@ impl LoweredService {
     }
 }
 
-/// The scheduler of all Services that name none, and those that this kernel lacks.
+/// The default scheduler, and the schedulers that are missing from this kernel.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Schedulers<'a> {
     pub(super) usual: Scheduler,
@@ -269,7 +269,7 @@ pub(super) fn lower(
     }
 }
 
-/// The same map without room for more.
+/// Frees the map's spare capacity.
 fn shrunk<K, V>(map: LiteMap<K, V>) -> LiteMap<K, V> {
     let mut all = map.into_tuple_vec();
     all.shrink_to_fit();
@@ -294,7 +294,7 @@ struct ServiceBuilder<'a> {
 }
 
 impl ServiceBuilder<'_> {
-    /// The mark of the port, if it is served on a key that needs one.
+    /// Assigns the port a firewall mark, if any of its virtual servers needs one.
     fn mark(
         &mut self,
         port: &PortPlan,
@@ -318,13 +318,13 @@ impl ServiceBuilder<'_> {
         mark
     }
 
-    /// Adds the parts of a port for one family.
+    /// Adds the virtual servers and elements of a port for one family.
     fn family(&mut self, port: &PortPlan, targets: &Targets, mark: Option<u32>) {
         let family = targets.family;
         let mut made: BTreeMap<TrafficPolicy, (Arc<Reals>, Arc<BTreeSet<SocketAddr>>)> =
             BTreeMap::new();
         let (plan, protocol) = (self.plan, port.protocol);
-        // Only TCP connections have an end that can be waited for.
+        // Only TCP connections can be drained.
         let may_idle = ipvs::skips_idle(self.scheduler);
         let drains = protocol == Protocol::Tcp && may_idle;
         let mut wanted = |policy: TrafficPolicy, server: VirtualServer| {
@@ -380,13 +380,13 @@ impl ServiceBuilder<'_> {
         if served.bind {
             self.addresses.push(key.0);
         } else if key.2 != Protocol::Sctp && NODE_PORTS.contains(&key.1) {
-            // The rule that is proposed for a firewall opens these alone.
+            // The firewall rule that ferrolb suggests opens only the ports in this set.
             elements.push(nft::node_port(key));
         }
     }
 }
 
-/// The real servers under a policy. One that takes no new connections is kept only if it `drains`.
+/// The real servers for a traffic policy. Real servers with weight 0 are included only if `drains` is set.
 fn real_servers(
     plan: &ServicePlan,
     targets: &Targets,
@@ -411,8 +411,8 @@ fn real_servers(
     reals.collect()
 }
 
-/// The endpoints that get no new connections from a virtual server, but keep those that they have. If it `drains`, those are the ones
-/// that the other policy uses. Otherwise they are all that still serve.
+/// The endpoints that get no new connections from a virtual server, but keep their existing ones: with `drains`, the endpoints that the
+/// other traffic policy uses, and otherwise all endpoints that are still serving.
 fn staying(
     plan: &ServicePlan,
     port: &PortPlan,

@@ -30,16 +30,16 @@ pub use crate::linux::nft::timeouts::remember;
 
 /// The marks of affinity servers, and the numbers of ports and endpoints.
 pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
-/// The bits that all of them share.
+/// The mask of the bits that all values in `MARKS` share.
 const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
-/// The bits above the number of an endpoint that hold the number of a client's home. 0: it has none.
+/// The mark bits, above the endpoint's number, that identify a client's home: the Service IP that it first used. 0 means no home.
 pub const HOME: u32 = 0xff00_0000;
 /// Whether the packet has been through [`RECALL`] or [`RECALL_INSIDE`].
 const RECALLED: Statement = Masked(Priority, PREFIX, MARKS.start);
-/// Whether nobody else has marked the connection.
+/// Matches a connection without a third-party conntrack mark.
 const UNMARKED: Statement = Is(CtMark, 0);
 
-/// How many clients are remembered in each family, once for each port. If more come, the proxy has them all forgotten.
+/// The maximum number of affinity entries (one per client and port) in each family. On overflow, the proxy flushes all entries.
 pub(crate) const MAX_CLIENTS: u32 = 262_144;
 
 const FIRST: &str = "recall_first";
@@ -51,10 +51,10 @@ const STEER_INSIDE: &str = "steer_inside";
 const LEARN: &str = count::CROWDED;
 const CHOICE: &str = "learn_choice";
 
-/// What a rule reads for a set, and the types of that.
+/// The selectors that form a set's lookup key, and their types.
 type Lookup = (&'static [Selector], &'static [Field]);
 
-/// The keys of one family.
+/// The lookup keys of the affinity sets for one IP family.
 struct Keys {
     family: Family,
     sticky: Lookup,
@@ -157,7 +157,7 @@ pub(crate) fn sets() -> impl Iterator<Item = SetDef> {
     ])
 }
 
-/// The same rule for each family.
+/// Builds one rule for each IP family.
 fn both<const N: usize>(comment: &'static str, of: impl Fn(&Keys) -> [Statement; N]) -> Vec<Rule> {
     KEYS.iter().map(|keys| rule(comment, &of(keys))).collect()
 }
@@ -166,7 +166,7 @@ fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
     vec![rule(comment, statements)]
 }
 
-/// The rules that undo what was done to a packet for IPVS. One whose endpoint is to be remembered goes to [`LEARN`] first.
+/// The rules that restore a packet's mark and priority after IPVS. A packet whose endpoint must be remembered goes to [`LEARN`] first.
 pub(crate) fn after_ipvs() -> [Rule; 2] {
     let learn = [RECALLED, FIRST_PACKET, jump(LEARN)];
     [
@@ -177,7 +177,7 @@ pub(crate) fn after_ipvs() -> [Rule; 2] {
 
 pub(crate) fn chains() -> impl Iterator<Item = Chain> {
     let before = || one("affinity, before IPVS", &[FIRST_PACKET, go(FIRST)]);
-    // What IPVS forwards comes here before any chain of others sees its marks. What it delivers to this node comes to the guards.
+    // Packets that IPVS forwards arrive here before any third-party chain sees their marks. Locally delivered ones reach the guard chains.
     let after = after_ipvs().to_vec();
     // The priority -99 is after all chains of type nat, which must not see the marks either.
     let hooks = [
@@ -202,7 +202,8 @@ pub(crate) fn chains() -> impl Iterator<Item = Chain> {
         .chain(timeouts)
 }
 
-/// Before IPVS: gives the packet the mark of an affinity server, unless its client is at home. No virtual server has a mark with a home.
+/// The chains before IPVS that mark a packet for an affinity server, unless the client uses its home (the Service IP that it first used). A
+/// mark with home bits matches no virtual server.
 fn recall() -> [Chain; 5] {
     let first = [
         one("for the server with all endpoints", &[INSIDE, ACCEPT]),
@@ -240,7 +241,7 @@ fn recall() -> [Chain; 5] {
     ]
 }
 
-/// The same for the server with all endpoints under a Local policy. That one has no templates, so it is nobody's home.
+/// Like `recall`, for the all-endpoints server of a Local policy. That server has no persistence templates, so it is no client's home.
 fn recall_inside() -> [Chain; 3] {
     let recall = [
         both("not marked by others", |k| {
@@ -281,7 +282,7 @@ fn leave_home() -> Vec<Rule> {
     })
 }
 
-/// After IPVS: remembers the endpoint, and gives the packet back its mark.
+/// The chains after IPVS that remember the chosen endpoint and restore the packet's mark.
 fn learn() -> [Chain; 2] {
     let restore = [Assign(Mark, CtMark), Set(CtMark, 0), Set(Priority, 0)];
     let learn = [

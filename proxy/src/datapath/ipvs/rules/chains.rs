@@ -1,4 +1,4 @@
-//! The chains of the table and their rules: the classes of a key, the chains that look the class up, and their hooks.
+//! The chains of the table and their rules: the classes of a virtual server, the chains that look the class up, and their hooks.
 //!
 //! The priorities follow from the position of IPVS (Linux 6.1, `ip_vs_core.c`): LOCAL_IN at 98 and 99, LOCAL_OUT at -99 and -98.
 //! A request that IPVS forwards passes LOCAL_OUT again with the endpoint as its destination, and never passes FORWARD.
@@ -18,7 +18,7 @@ use crate::linux::nft::rule::{Chain, HookPoint, Rule, Selector, Statement, ct};
 use crate::losses::attempts;
 use Statement::{DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
 
-/// The chains that count a first packet if it is for a Service: when it arrives, and when no filter of others can drop it any more.
+/// The chains that count a first packet if it is for a Service: when it arrives, and when no third-party filter can drop it any more.
 const REACHED: &str = "reached";
 const PASSED: &str = "passed";
 
@@ -27,7 +27,7 @@ fn count_refusal() -> Rule {
     rule("count it", &[NEW, FIRST_PACKET, jump(PASSED)])
 }
 
-/// The chains that count new connections. The table does not know the ports of ClusterIPs, so every port of a service address counts.
+/// The chains that count new connections. The table does not know the ports of ClusterIPs, so every port of a Service IP counts.
 pub(super) fn counting() -> Vec<Chain> {
     let (mut reached, mut passed, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for w in &SELECTORS {
@@ -54,7 +54,7 @@ pub(super) fn counting() -> Vec<Chain> {
     all
 }
 
-/// The classes that are the same for both families.
+/// The class chains that both IP families share: reject and drop.
 pub(super) fn shared_classes() -> Vec<Chain> {
     let [tcp, rest] = refuse();
     let live = rule(
@@ -74,7 +74,7 @@ pub(super) fn shared_classes() -> Vec<Chain> {
     ]
 }
 
-/// The classes of a family: layout "ordinary server = local endpoints, fwmark server = all".
+/// One family's class chains for a Local policy: the ordinary virtual server has the local endpoints, and the fwmark server has all.
 pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
     let own = insiders(w, go(class::set_mark(f)));
@@ -113,7 +113,7 @@ pub(super) fn dispatch() -> Vec<Chain> {
             &[VerdictMap(w.service, set::svc(w.family))],
         )
     };
-    // Under kube-proxy, a node's own connections to a service address also come from it, and some are still open after a take-over.
+    // With kube-proxy, a node's own connections to a Service IP use that IP as their source, and some are still open after a takeover.
     let own = rule(
         "answers to what this node has asked from such an address",
         &[REPLY, ACCEPT],
@@ -173,7 +173,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
         })
     });
     let masquerade = Vec::from_iter([count(PASSED)].into_iter().chain(by_class).chain(usual));
-    // If kube-proxy took a node port while this table masquerades, its mark would stay on the packet, and on that of a tunnel.
+    // If kube-proxy took a node port while this table masquerades, its mark would stay on the packet, and on its tunnel packet.
     let keep = SELECTORS.iter().flat_map(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
         let node_port = InSet(w.service, set::nodeport(w.family), true);
@@ -188,7 +188,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
             ),
         ]
     });
-    // IPVS has put the endpoint into the packet by now. If that is a service address, "leftover" refuses it.
+    // IPVS has put the endpoint into the packet by now. If that is a Service IP, "leftover" refuses it.
     let delivered = SELECTORS.iter().map(|w| {
         let no_vip = InSet(w.daddr, set::vip(w.family), false);
         rule(

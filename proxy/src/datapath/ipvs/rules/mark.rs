@@ -1,6 +1,6 @@
 //! Gives a packet the mark of the server with all endpoints while it passes IPVS, and its own mark back afterwards.
 //!
-//! IPVS compares the whole mark (`ip_vs_service_find`), and network plugins keep their own bits there across IPVS: Calico reads in
+//! IPVS compares the whole mark (`ip_vs_service_find`), and CNI plugins keep their own bits there across IPVS: Calico reads in
 //! OUTPUT which endpoint it saw in INPUT. So the packet's own mark waits in its priority. That needs no connection, whose mark may be
 //! somebody else's. `nft` cannot load a rule that assigns one to the other, because their types differ, so there is a rule for each bit.
 
@@ -10,13 +10,13 @@ use crate::linux::nft::rule::Selector::{self, Mark, Priority};
 use crate::linux::nft::rule::Statement::{self, FromMap, Masked, Set, SetBits};
 use crate::linux::nft::rule::{Chain, Rule};
 
-/// Whether the packet is for the server with all endpoints under a Local policy.
+/// Matches a packet that is marked for the all-endpoints server of a Service with `externalTrafficPolicy: Local`.
 pub(super) const INSIDE: Statement = Masked(Mark, 0xffff_8000, 0x00fe_0000);
 
 const SAVE: &str = "save_mark";
 const RESTORE: &str = "restore_mark";
 
-/// The rule that gives a packet back its mark.
+/// The rule that restores a packet's original mark after IPVS.
 pub(super) fn after_ipvs() -> Rule {
     rule("Local: its own mark again", &[INSIDE, jump(RESTORE)])
 }

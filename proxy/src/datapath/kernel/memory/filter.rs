@@ -11,7 +11,7 @@ use crate::linux::nft::rule::{
     Family, Hook, HookPoint, Key, Selector, Statement, Table, Value, Verdict, ct,
 };
 
-/// What a packet carries.
+/// A packet's layer 4 protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Payload {
     /// A transport protocol with ports.
@@ -21,7 +21,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    /// Its protocol, if it has ports.
+    /// The transport protocol, if it has ports.
     pub fn protocol(self) -> Option<Protocol> {
         match self {
             Self::Ports(protocol) => Some(protocol),
@@ -30,7 +30,7 @@ impl Payload {
     }
 }
 
-/// What rules can read of a packet, and what they can set.
+/// The packet fields and metadata that rules can read or set.
 #[derive(Debug, Clone)]
 pub(super) struct View {
     pub(super) src: IpAddr,
@@ -41,7 +41,7 @@ pub(super) struct View {
     pub(super) original: (IpAddr, u16),
     pub(super) new: bool,
     pub(super) source_is_local: bool,
-    /// Where it came in. `None`: from the node itself.
+    /// The input interface, or `None` for a packet from the node itself.
     pub(super) input: Option<InterfaceName>,
     pub(super) output: Option<&'static str>,
     pub(super) mark: u32,
@@ -91,7 +91,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// The chains of a hook whose priority is in `priorities`, by priority.
+    /// Runs the chains of a hook whose priority is in `priorities`, in priority order.
     pub(super) fn hook(
         &mut self,
         point: HookPoint,
@@ -152,7 +152,7 @@ impl<'a> Filter<'a> {
                 Statement::Masked(of, mask, bits) => {
                     load(view, of).is_some_and(|n| n & mask == bits)
                 }
-                // The memory has only the hooks around IPVS, and no bridge.
+                // The in-memory kernel has only the hooks around IPVS, and no bridge.
                 Statement::Dnat(..)
                 | Statement::DestinationIsLocal(_)
                 | Statement::InputKind(_)
@@ -183,7 +183,7 @@ impl<'a> Filter<'a> {
                 Statement::Set(to, number) => store(view, to, Some(number)),
                 Statement::SetBits(of, bits) => store(view, of, load(view, of).map(|n| n | bits)),
                 Statement::KeepBits(of, bits) => store(view, of, load(view, of).map(|n| n & bits)),
-                // The memory does not count.
+                // The in-memory kernel has no counters.
                 Statement::Count | Statement::CountBy(..) => true,
                 Statement::FromMap(variable, selectors, map) => {
                     let found = key(selectors, view).and_then(|key| self.lookup(map, &key));
@@ -276,7 +276,7 @@ fn load(view: &View, selector: Selector) -> Option<u32> {
     })
 }
 
-/// Writes a selector. Returns whether the rule goes on.
+/// Writes a selector. Returns whether the rule continues.
 fn store(view: &mut View, selector: Selector, value: Option<u32>) -> bool {
     let place = match selector {
         Selector::Mark => &mut view.mark,

@@ -18,38 +18,38 @@ use crate::linux::nft::rule::{Family, HookPoint, Table};
 pub enum From {
     /// From the network or from a pod of this node, so it arrives at an interface.
     Wire,
-    /// The same, at the interface of this name.
+    /// Like `Wire`, at the named interface.
     Interface(InterfaceName),
     /// From a process of this node.
     Node,
 }
 
-/// A packet.
+/// A simulated packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Packet {
-    /// Where it enters.
+    /// Where the packet enters the node.
     pub from: From,
-    /// Source.
+    /// The source IP and port.
     pub src: SocketAddr,
-    /// Destination.
+    /// The destination IP and port.
     pub dst: SocketAddr,
-    /// Payload.
+    /// The layer 4 protocol.
     pub payload: Payload,
 }
 
-/// The client address that the endpoint sees.
+/// The source IP that the endpoint sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
-    /// The client itself.
+    /// The client source IP is preserved.
     Kept,
-    /// The node.
+    /// The source IP is the node's (SNAT).
     Masqueraded,
 }
 
 /// The outcome of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// An endpoint received it.
+    /// An endpoint received the packet.
     Delivered(SocketAddr, Source),
     /// TCP reset by our rules.
     Reset,
@@ -57,7 +57,7 @@ pub enum Outcome {
     Unreachable,
     /// Nothing came back.
     Dropped,
-    /// IPVS had no server for it and sent its own ICMP.
+    /// IPVS had no real server for the packet and sent its own ICMP error.
     RefusedByIpvs,
     /// The flow's real server is gone: reset.
     Expired,
@@ -87,7 +87,7 @@ pub(super) struct Flows {
 }
 
 impl Flows {
-    /// The table is gone, and with it what its rules have added to sets.
+    /// Clears the elements that rules have added to sets, as deleting the table does.
     pub(super) fn forget_learned(&mut self) {
         self.learned.clear();
     }
@@ -102,7 +102,7 @@ pub(super) struct Stack<'a> {
     now: u32,
 }
 
-/// What IPVS does with a packet.
+/// The result of IPVS's lookup for a packet.
 enum Ipvs {
     NotMine,
     NoServer,
@@ -284,7 +284,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// `ip_vs_in`: an established flow first, then the server of the mark, then that of the address, then a persistent one for FTP.
+    /// Models the lookup order of `ip_vs_in`: established flow, fwmark server, address server, then a persistent FTP server.
     fn ipvs(&mut self, view: &View, flow: Option<Flow>) -> Ipvs {
         let Some(protocol) = view.payload.protocol() else {
             return Ipvs::NotMine;

@@ -104,7 +104,7 @@ impl Kernel for Tested {
     }
 }
 
-/// A channel to one part of the kernel; `name` is for messages.
+/// A netlink channel to one subsystem of the fake kernel, with injected faults.
 fn channel(peer: Arc<Mutex<dyn Peer>>, faults: &Arc<Mutex<Faults>>) -> Channel<FaultySocket> {
     Channel::new(FaultySocket::new(peer, faults.clone()), "test")
 }
@@ -460,7 +460,7 @@ fn one_fault_at_any_position_is_survived() {
     });
 }
 
-/// The kernel answers EEXIST, ENOENT or their like.
+/// The kernel answers such operations with errors like EEXIST or ENOENT.
 #[test]
 fn operations_that_somebody_else_has_done_already_are_no_errors() {
     let everything = target(
@@ -526,7 +526,7 @@ fn a_lost_answer_to_a_change_costs_one_retry_and_nothing_is_unknown() {
         let (fake, mut kernel) = FakeKernel::new().await;
         let mut held = Observed::default();
         let want = target(0, [(1, 0b01_01_01), (0, 0), (0, 0)], [0; 4]);
-        // The answer to the second real server.
+        // Lose the answer to the second real server.
         fake.script([(2, Fault::Lost)]);
         let start = Instant::now();
         let ops = difference(&held, &target(0, [(1, 0b01_01_01), (0, 0), (0, 0)], [0; 4]));
@@ -572,7 +572,7 @@ fn what_is_behind_an_operation_without_an_answer_is_not_sent_and_not_taken_for_d
         let mut ops = vec![Op::SetVirtualServer(server)];
         ops.extend((1..=200).map(real));
         ops.push(Op::AddAddress(ip("10.96.0.1")));
-        // The complete second datagram, twice.
+        // Drop the whole second datagram, twice.
         fake.script([(64, Fault::Unheard), (65, Fault::Unheard)]);
         let failed = kernel.apply(&ops).await;
         let (unanswered, unsent): (Vec<_>, Vec<_>) =

@@ -22,13 +22,13 @@ use crate::linux::nft::rule::Statement::{
 use crate::linux::nft::rule::{Chain, Family, Rule, Slot};
 use crate::linux::nft::timeouts::TIMEOUTS;
 
-/// Up to so many slots need no chain of their own.
+/// The number of slots that the default chain draws from. A virtual server with more slots needs another chain.
 pub const DEFAULT_SLOTS: u32 = 4;
-/// The most slots of a virtual server.
+/// The maximum number of endpoint slots per virtual server.
 pub const MAX_SLOTS: u32 = 32_768;
 /// The sizes of a table for consistent hashing. They are primes.
 pub const HASH_SLOTS: [u32; 2] = [251, 4093];
-/// More than half of the slots are filled. So fewer than one connection in 64 misses each time, and draws from the lower half.
+/// Random draws before falling back to the lower half of the slots. Over half are filled, so under one connection in 64 misses every draw.
 const MAX_DRAWS: usize = 6;
 
 static NAMES: LazyLock<BTreeMap<(View, Family, Slot), String>> = LazyLock::new(|| {
@@ -47,7 +47,7 @@ static NAMES: LazyLock<BTreeMap<(View, Family, Slot), String>> = LazyLock::new(|
     names
 });
 
-/// The chain that picks a slot in this way. `None`: the default does.
+/// The chain that picks a slot by the method in `slot`, or `None` if the default chain does so.
 pub fn chain_for(view: View, family: Family, slot: Slot) -> Option<&'static str> {
     NAMES.get(&(view, family, slot)).map(String::as_str)
 }
@@ -104,7 +104,7 @@ fn choose(w: &FamilySelectors, view: View) -> [Chain; 3] {
     ]
 }
 
-/// After the translation, with the number of the port as priority.
+/// The chains that remember a client's endpoint after DNAT. They expect the port's affinity ID in the packet priority.
 fn learn() -> impl Iterator<Item = Chain> {
     let by_timeout = SELECTORS.iter().flat_map(|w| {
         let timeout = VerdictMap(w.original, name::timeouts(w.family));

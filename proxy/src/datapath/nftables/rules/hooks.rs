@@ -21,12 +21,12 @@ use crate::linux::nft::rule::Statement::{
 use crate::linux::nft::rule::{Chain, Family, Rule, Slot, ct};
 use crate::losses::attempts;
 
-/// Before the table of the IPVS datapath (-110), and before kube-proxy and `hostPort` rules (-100).
+/// DNAT runs before the table of the IPVS datapath (-110), and before kube-proxy and `hostPort` rules (-100).
 const DNAT_PRIORITY: i32 = -120;
-/// Before network plugins (100): the first translation counts.
+/// SNAT runs before CNI plugins (100), because the first translation wins.
 const SNAT_PRIORITY: i32 = 90;
-/// After the chains of others, and after IPVS (99), which serves until it is removed. Of type nat, a chain then sees only what nobody has
-/// translated.
+/// The priority after third-party chains and after IPVS (99), which serves until it is removed. A nat chain at this priority sees only
+/// untranslated packets.
 const LAST_PRIORITY: i32 = 110;
 
 const FROM_THIS_NODE: Statement = Is(InputIndex, 0);
@@ -35,7 +35,7 @@ fn one(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
     vec![rule(comment, statements)]
 }
 
-/// `nft` lists `ct original proto-dst` correctly only if the protocol is known.
+/// Builds one rule per protocol, because `nft` lists `ct original proto-dst` correctly only if the protocol is known.
 fn by_protocol(comment: &'static str, statements: &[Statement]) -> Vec<Rule> {
     let of = |protocol| rule(comment, &[&[L4Proto(protocol)], statements].concat());
     PROTOCOLS.map(of).into()
@@ -99,7 +99,7 @@ fn destination_hooks() -> [Chain; 4] {
         );
         choose(w, keep)
     });
-    // Refuse the node's own connections to unused ports here. In `input` they would have a conntrack entry, which outlasts the refusal.
+    // Refuse the node's own connections to unused ports here. In `input` they would have a conntrack entry, which survives the refusal.
     let leaving = by_family(|w, _| {
         choose(
             w,
@@ -253,7 +253,7 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 4] {
     ]
 }
 
-/// The chain that keeps untranslated packets for service addresses away from this node's sockets.
+/// The chain that keeps untranslated packets for Service IPs away from this node's sockets.
 fn input() -> Chain {
     let rules = [
         one("for an endpoint, or from one", &[TRANSLATED, ACCEPT]),
@@ -279,7 +279,7 @@ fn input() -> Chain {
     base("input", Input, LAST_PRIORITY, false, rules.concat())
 }
 
-/// For a packet to a virtual server that got no endpoint.
+/// The chain for a packet to a virtual server that got no endpoint.
 fn untranslated(w: &FamilySelectors) -> Chain {
     let f = w.family;
     let has_endpoints = InSet(w.service, name::reject(f), false);

@@ -8,19 +8,19 @@ pub use crate::datapath::rules::count::{passed, reached};
 use crate::datapath::rules::names::names;
 
 names! {
-    /// Virtual servers that need more than a draw from the default slots, and masquerading. The others skip the lookups for that.
+    /// Virtual servers that need more than a default slot draw and masquerading. All other virtual servers skip the extra lookups.
     pub special = "special4", "special6";
     /// Virtual servers without endpoints.
     pub reject = "reject4", "reject6";
-    /// Those whose policy allows none of their endpoints.
+    /// Virtual servers whose traffic policy allows none of their endpoints.
     pub drop = "drop4", "drop6";
-    /// Those at which this node and its pods have their own [`View`].
+    /// Virtual servers at which this node and its pods have their own [`View`].
     pub local = "local4", "local6";
-    /// For those with affinity, the chain that remembers a client for their timeout.
+    /// Maps each virtual server with affinity to the chain that remembers a client for its timeout.
     pub timeouts = "timeouts4", "timeouts6";
-    /// The service addresses that a node announces or a router knows.
+    /// The Service IPs other than ClusterIPs, which a node announces or a router forwards.
     pub(crate) external = "external4", "external6";
-    /// Pods whose connections to a ClusterIP are masqueraded only if they lead back to them. They skip the other lookups for that.
+    /// Pod CIDRs whose connections to a ClusterIP are masqueraded only for hairpin traffic. They skip the other SNAT lookups.
     pub(crate) routed = "routed4", "routed6";
     pub(super) service_special = "service_special4", "service_special6";
     pub(super) source_special = "source_special4", "source_special6";
@@ -35,9 +35,9 @@ names! {
 /// Which endpoints of a virtual server a client may reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum View {
-    /// Those that its traffic policy allows.
+    /// The endpoints that the traffic policy allows.
     Policy,
-    /// All: for this node and its pods under externalTrafficPolicy Local.
+    /// All endpoints: the view of this node and its pods with `externalTrafficPolicy: Local`.
     Inside,
 }
 
@@ -56,15 +56,15 @@ macro_rules! by_view {
 }
 
 impl View {
-    /// Both.
+    /// Both views.
     pub const ALL: [Self; 2] = [Self::Policy, Self::Inside];
 
     by_view! {
         /// The endpoint for a virtual server and a slot.
         pub slots;
-        /// The chain that picks a slot, unless the default does.
+        /// Maps a virtual server to the chain that picks its slot, unless it uses the default chain.
         pub pick;
-        /// The endpoint for a virtual server with affinity and what is remembered of a client.
+        /// Maps a virtual server with affinity and a client's remembered endpoint hash to the endpoint.
         pub usable;
         pub(super) choose;
         pub(super) draw;

@@ -56,7 +56,7 @@ fn affinity_servers(harness: &Harness) -> usize {
 
 #[derive(Debug, Clone)]
 enum Event {
-    /// A client and an address.
+    /// A new connection, given as the indexes of a client and a Service IP.
     Connect(usize, usize),
     /// Which pods are ready.
     Endpoints(u8),

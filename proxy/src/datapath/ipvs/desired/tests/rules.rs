@@ -1,4 +1,4 @@
-//! Single rules about what a Service needs in the kernel.
+//! Tests of individual rules for a Service's desired kernel state.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -381,7 +381,7 @@ fn a_scheduler_and_weights_of_a_service_apply_to_it_alone_and_are_changed_in_pla
     }
     let (other, _) = &harness.kernel.held.servers[&id("198.51.100.9", 80, Protocol::Tcp)];
     assert_eq!((other.scheduler.as_ref(), other.sched_flags), ("rr", 0));
-    // What cannot be read leaves the usual one.
+    // An invalid scheduler annotation selects the default scheduler.
     web.annotations_mut().scheduler = Some("wlcc".parse());
     harness.change(vec![upsert_service(&web)]);
     assert_eq!(held(&harness), BTreeSet::from([("rr".to_owned(), 0)]));
@@ -484,7 +484,7 @@ fn a_pod_of_another_node_is_an_outsider_by_the_interface_at_which_it_comes_in() 
         (name("eth0"), link(false, &["A"])),
         (name("flannel.1"), link(true, &["10.244.0.0"])),
         (name("cni0"), link(false, &["10.244.0.1"])),
-        // A network that pods and the node share tells nothing.
+        // A network that pods and the node share does not identify the source.
         (name("br0"), link(false, &["A", "10.244.0.2"])),
     ]
     .into();

@@ -1,4 +1,4 @@
-//! What went wrong in kube-proxy, as tests. Each names the issues of kubernetes/kubernetes that report it.
+//! Regression tests for kube-proxy bugs. Each names the issues of kubernetes/kubernetes that report it.
 
 use std::net::SocketAddr;
 

@@ -31,7 +31,7 @@ enum Event {
     NoSlice(usize, bool),
     Node(bool, u8),
     Proxy(bool, bool, bool),
-    /// The node reads its surroundings and finds something else.
+    /// The node's network environment changes.
     Around(u8),
     Restart,
     Audit,
@@ -162,7 +162,7 @@ fn around(which: u8) -> Surroundings {
     around
 }
 
-/// Ports of every slice. A slice may have more or fewer than the Service.
+/// Builds an EndpointSlice with a fixed list of ports, which may be more or fewer than the Service has.
 fn a_slice(who: usize, pods: &[(usize, u8)], v6: bool) -> Change {
     let mut owner = service(NAMES[who]);
     owner.ports = vec![
@@ -221,7 +221,7 @@ fn changes(step: &Event) -> Vec<Change> {
     }
 }
 
-/// What the kernel holds, without the servers that it has only for old connections: they depend on the history.
+/// The kernel's state without the draining servers, which depend on the history.
 fn settled(harness: &Harness) -> Observed {
     let mut held = harness.kernel.held.clone();
     for (id, (_, reals)) in &mut held.servers {
@@ -382,7 +382,7 @@ proptest! {
         fresh.state = harness.state.clone();
         fresh.kernel = Memory::new(fresh.kernel.node.clone());
         fresh.kernel.prepare();
-        // What the node found out about an address earlier stays in force.
+        // The node's earlier findings about an address still apply.
         fresh.kernel.around = None;
         fresh.restart();
         prop_assert_eq!(settled(&harness), settled(&fresh));

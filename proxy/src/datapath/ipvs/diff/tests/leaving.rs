@@ -121,7 +121,7 @@ fn an_unready_endpoint_that_leaves_keeps_its_connections_too() {
     assert_eq!(weights(&harness), [None, None]);
 }
 
-/// The node A does not answer.
+/// The change that marks node A as not ready.
 fn silent() -> Change {
     let unready = true;
     Change::Upsert(Object::Node(
@@ -133,7 +133,7 @@ fn silent() -> Change {
     ))
 }
 
-/// a1 is terminating and serves nobody new.
+/// The endpoint a1, terminating and no longer serving.
 fn going() -> Endpoint {
     Endpoint {
         ready: false,
@@ -147,7 +147,7 @@ fn going() -> Endpoint {
 #[test]
 fn a_pod_that_terminates_on_a_node_that_does_not_answer_keeps_its_connections_for_a_while() {
     let ends = with(vec![going(), endpoint("b1")]);
-    // Either may be known first.
+    // The two changes may arrive in either order.
     for changes in [[ends.clone(), silent()], [silent(), ends.clone()]] {
         let mut harness = Harness::on("B");
         harness.clock.drain = DRAIN;
@@ -163,7 +163,7 @@ fn a_pod_that_terminates_on_a_node_that_does_not_answer_keeps_its_connections_fo
         harness.clock.now += DRAIN;
         harness.change(Vec::new());
         assert_eq!(weights(&harness), [None, None]);
-        // The API server still lists it.
+        // The API server still lists the pod.
         harness.change(vec![with(vec![going(), endpoint("b2")])]);
         assert_eq!(weights(&harness), [None, None]);
         assert_eq!(harness.audit(), []);

@@ -1,4 +1,4 @@
-//! Elements share messages, but not their fate.
+//! Elements that share a netlink message succeed or fail independently.
 
 use std::net::Ipv4Addr;
 

@@ -1,9 +1,9 @@
-//! Whether the kernel holds what the record says, without reading all of it.
+//! Tests verifying the record against the kernel without a full read.
 
 use super::*;
 
 impl Scenario {
-    /// The verdict, and how many datagrams it took.
+    /// Returns whether the kernel matches the record, and how many datagrams the check took.
     async fn verify(&mut self) -> (bool, usize) {
         let before = self.fake.faults.lock().unwrap().count;
         let mut same = self.kernel.verify_servers(&mut self.held).await.unwrap();

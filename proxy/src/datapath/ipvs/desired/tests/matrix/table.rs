@@ -27,7 +27,7 @@ use Dest::{ClusterIp, External, LoadBalancer, NodePort};
 /// One Service, and what each source must see of it.
 #[derive(Debug)]
 pub(crate) struct Case {
-    /// The case in words.
+    /// A description of the case.
     pub(crate) name: &'static str,
     /// The label of the Service's pods: `both` are a1 and b1, `local` is a1, `remote` is b1, `hosts` are the servers of the nodes,
     /// `nobody` is none. `ending` are a1 and b1 while both terminate; `replaced` are a1, which terminates, and b1.
@@ -66,7 +66,7 @@ const INTERNAL: [&str; 6] = [
 const INTERNAL_REMOTE: [&str; 6] = ["b1M", "b1M", "b1M", "b1K", "b1K", "b1M"];
 const INTERNAL_LOCAL: [&str; 6] = ["a1M", "a1M", "a1M", "a1M", "a1K", "a1K"];
 
-/// The cases.
+/// All cases of the traffic matrix.
 pub(crate) const CASES: &[Case] = &[
     Case {
         name: "Cluster, a1 and b1",
