@@ -1,7 +1,7 @@
-//! Adds up conntrack's entries to traffic and outcomes for each virtual server. Pure.
+//! Aggregates conntrack entries into traffic and connection outcomes for each virtual server. Pure.
 //!
-//! It keeps about ten bytes of an open connection, and not its counters. What the connections of one listing carry until the next is the
-//! difference of two sums over the same connections, each of which has either ended or is listed again.
+//! The ledger stores about ten bytes per open connection, and no counters. The traffic between two dumps (listings) is the difference of
+//! two sums over the same connections, each of which has either ended or is dumped again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -14,25 +14,25 @@ use crate::linux::Traffic;
 use crate::linux::conntrack::{Entry, Filter, Phase};
 use crate::linux::ipvs::VirtualServerId;
 
-/// The most pairs of a destination and an endpoint between two readings. The rules of others may translate any destination.
+/// The limit on destination and endpoint pairs tracked between two readings. Other programs' rules may DNAT any destination.
 const MAX_OUTCOMES: usize = 100_000;
-/// A connection counts as lost when it has waited for so long.
+/// A connection counts as lost when its handshake has been pending for this long.
 const MAX_WAIT: Duration = Duration::from_secs(1);
-/// Conntrack rounds the time down, so a SYN has waited for that long if its entry has aged by so many seconds.
+/// The conntrack entry age which proves that a SYN has waited for `MAX_WAIT`, given that conntrack rounds times down.
 const OVERDUE_SECONDS: u32 = 2;
 
 /// The key of a connection: conntrack's ID, which is only a 32-bit hash, and the client's port. Byte arrays avoid padding.
 type Id = ([u8; 4], [u8; 2]);
 type Sums = BTreeMap<VirtualServerId, Traffic>;
 
-/// What a connection has been counted as.
+/// The outcome under which a connection has been counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// Its answer may be on the way.
+    /// The reply may still be in flight.
     Undecided,
     Lost,
     Completed,
-    /// It began before the first listing, or on another node.
+    /// The connection began before the first conntrack dump, or on another node.
     NotNew,
 }
 
@@ -40,9 +40,9 @@ enum Verdict {
 #[derive(Debug, Clone, Copy)]
 struct Listed {
     verdict: Verdict,
-    /// The number of the last listing that had it.
+    /// The sequence number of the last conntrack dump that contained the connection.
     listing: u8,
-    /// The lowest byte of its count of reply packets, which is enough to notice new replies.
+    /// The lowest byte of the connection's reply packet count, which is enough to notice new replies.
     answers: u8,
 }
 
@@ -57,17 +57,17 @@ pub(super) struct Ledger {
     datapath: Kind,
     added: Totals,
     open: HashMap<Id, Listed>,
-    /// When each undecided connection was first listed.
+    /// When each undecided connection first appeared in a conntrack dump.
     waiting: HashMap<Id, Instant>,
-    /// The number of the listing that is under way, or comes next.
+    /// The sequence number of the conntrack dump that is running, or comes next.
     listing: u8,
-    /// The traffic of the previous listing's connections, as of that listing. `None` until the first listing has ended.
+    /// The traffic of the previous dump's connections, as of that dump. `None` until the first dump has ended.
     known_before: Option<Sums>,
-    /// The traffic of the previous listing's connections, as of their end or of the current listing.
+    /// The traffic of the previous dump's connections, as of their end or of the current dump.
     known_now: Sums,
-    /// The traffic of the current listing's connections.
+    /// The traffic of the current conntrack dump's connections.
     listed: Sums,
-    /// The final traffic of the connections that were in the current listing, and ended while it ran.
+    /// The final traffic of the connections that were in the current conntrack dump, and ended while it ran.
     listed_and_ended: Sums,
 }
 
@@ -83,7 +83,7 @@ fn add(sums: &mut Sums, id: VirtualServerId, traffic: Traffic) {
     *sum = sum.and(traffic);
 }
 
-/// Adds what a connection has carried. An answer counts only once the client has reacted to it.
+/// Adds a connection's traffic to its virtual server's sum. Replies count only after the client has completed the handshake.
 fn add_entry(sums: &mut Sums, entry: &Entry, connections: u64) {
     let mut traffic = Traffic {
         connections,
@@ -128,7 +128,7 @@ impl Ledger {
         }
     }
 
-    /// Takes in a connection that has ended.
+    /// Records the final traffic and the outcome of a connection that has ended.
     pub(super) fn end(&mut self, entry: &Entry) {
         if !self.filter().admits(entry) {
             return;
@@ -144,15 +144,15 @@ impl Ledger {
         self.judge(entry, before.map(|before| before.verdict), true);
     }
 
-    /// Takes in an open connection. Those of the first listing belong to an earlier agent. `syn_timeout`: for how many seconds conntrack
-    /// keeps an unanswered SYN.
+    /// Records an open connection from a conntrack dump. Connections in the first dump predate this agent and do not count as new.
+    /// `syn_timeout` is conntrack's timeout for an unanswered SYN, in seconds.
     pub(super) fn list(&mut self, entry: &Entry, syn_timeout: Option<u32>, now: Instant) {
         let (id, answers) = (id(entry), entry.traffic.packets_out as u8);
         let before = match self.open.get(&id) {
             Some(before) if before.listing == self.listing => return,
             Some(before) => {
                 add_entry(&mut self.known_now, entry, 0);
-                // A lasting flow of UDP counts again with a new answer, because that shows as much as a new flow does.
+                // A long-lived UDP flow counts again after a new reply, which proves the endpoint's health as well as a new flow does.
                 let is_answered_again =
                     entry.protocol == Protocol::Udp && before.answers != answers;
                 Some(before.verdict).filter(|_| !is_answered_again)
@@ -186,8 +186,8 @@ impl Ledger {
         );
     }
 
-    /// Ends a listing, and adds the traffic since the previous one. The pending events must have gone to `end` first. If an event was
-    /// missed, its virtual server loses at most the traffic of its long connections between two listings.
+    /// Ends a dump, and adds the traffic since the previous one. The pending events must have gone to `end` first. If an event was
+    /// missed, its virtual server loses at most the traffic of its long connections between two dumps.
     pub(super) fn finish_listing(&mut self) {
         for (id, before) in self.known_before.take().unwrap_or_default() {
             let now = self.known_now.get(&id).copied().unwrap_or_default();
@@ -203,7 +203,7 @@ impl Ledger {
         self.listing = self.listing.wrapping_add(1);
     }
 
-    /// Counts a connection whose verdict changes.
+    /// Returns a connection's current verdict, and counts the outcome if the verdict has changed.
     fn judge(&mut self, entry: &Entry, before: Option<Verdict>, is_overdue: bool) -> Verdict {
         let verdict = match (before, entry.phase) {
             (Some(settled @ (Verdict::Completed | Verdict::NotNew)), _) => return settled,
@@ -281,7 +281,7 @@ mod tests {
             }
         }
 
-        /// How many were unanswered, half open and completed. `ended` end while the listing is under way.
+        /// Simulates a dump during which `ended` end. Returns the counts of unanswered, half-open and completed connections.
         fn list(&mut self, all: &[Entry], ended: &[Entry]) -> [u64; 3] {
             self.now += MAX_WAIT / 2;
             all.iter()
@@ -328,7 +328,7 @@ mod tests {
         );
         node.list(&[carried(4, 5)], &[]);
         assert_eq!(node.sum(), Some((3, 119)));
-        // The end of the fourth is never heard of.
+        // The destroy event of connection 4 is lost.
         node.list(&[carried(5, 1)], &[]);
         node.list(&[], &[carried(5, 2)]);
         assert_eq!(node.sum(), Some((4, 121)));

@@ -18,14 +18,14 @@ mod ledger;
 
 use ledger::{Ledger, Totals};
 
-/// The pause after a listing, for each of its entries. An entry takes about 3 µs, most of them in the kernel.
+/// The pause after a conntrack dump, per dumped entry. Dumping an entry takes about 3 µs, mostly in the kernel.
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(750);
-/// The longest pause for a large table. `losses` waits at most five minutes for a listing to show that long UDP flows are answered.
+/// The longest pause between conntrack dumps. `losses` waits at most five minutes for a dump to show replies on long-lived UDP flows.
 const MAX_PAUSE: Duration = Duration::from_secs(200);
-/// A listing makes the kernel destroy the entries that have expired, so events are collected after so many entries.
+/// A dump makes the kernel destroy expired entries, so destroy events are drained each time this many entries have been read.
 const MAX_ENTRIES_BETWEEN_COLLECTIONS: u64 = 1024;
 
-/// The handle of the thread.
+/// The handle of the thread that counts Service traffic and connection outcomes from conntrack.
 #[derive(Debug)]
 pub(crate) struct Accounting {
     totals: Arc<Mutex<Totals>>,
@@ -33,7 +33,7 @@ pub(crate) struct Accounting {
 }
 
 impl Accounting {
-    /// Starts the thread. If that fails or conntrack cannot be opened, logs a warning and returns `None`.
+    /// Starts the accounting thread. If that fails or conntrack cannot be opened, logs a warning and returns `None`.
     pub(crate) fn start(datapath: Kind) -> Option<Self> {
         let flows = Flows::open(()).inspect_err(warn).ok()?;
         let ended = flows.destroy_events().inspect_err(warn).ok()?;
@@ -51,7 +51,7 @@ impl Accounting {
         self
     }
 
-    /// What each virtual server has carried since the start.
+    /// Each virtual server's total traffic since accounting started.
     pub(crate) fn traffic(&self) -> BTreeMap<VirtualServerId, Traffic> {
         lock(&self.totals).traffic.clone()
     }

@@ -10,18 +10,18 @@ use crate::datapath::sysctl::Sysctls;
 use crate::linux::nft::Nft;
 use crate::linux::{KernelError, StrictChain};
 
-/// The sysctls that only ferrolb needs, by the beginnings of their names. kube-proxy sets or reads the others once, when it starts, so they
-/// must stay as it has found them.
+/// The name prefixes of the sysctls that only ferrolb needs. kube-proxy sets or reads the other sysctls once at startup, so a handover must
+/// leave those unchanged.
 const OWN_SYSCTLS: [&str; 2] = [
     "netfilter/nf_conntrack_acct",
     "netfilter/nf_conntrack_events",
 ];
-/// The prefix of the ARP sysctls. They stay for kube-proxy's ipvs mode, which needs them too.
+/// The prefix of the ARP sysctls. A handover keeps them for kube-proxy's ipvs mode, which needs them too.
 const ARP_SYSCTLS: &str = "ipv4/conf/all/arp_";
-/// How long connections through IPVS may go on beside a proxy that cannot take them over.
+/// How long IPVS connections may drain alongside a proxy that cannot take them over.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
 
-/// Removes ferrolb's datapath from beside a proxy that serves. Connections that conntrack translates continue, and so do those of the
+/// Removes ferrolb's datapath while another proxy is serving. Connections that conntrack translates survive, and so do connections to the
 /// virtual servers that kube-proxy's ipvs mode takes over.
 pub async fn remove_datapath(config: &LinuxConfig) -> Result<(), KernelError> {
     let other_uses_ipvs = KubeProxy::open()?.find().await?.is_of_ipvs_mode();
@@ -48,7 +48,7 @@ pub async fn remove_datapath(config: &LinuxConfig) -> Result<(), KernelError> {
     errors.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// The chains of nftables and of both kinds of iptables that have the policy DROP.
+/// The chains with the policy DROP in nftables, iptables-nft and iptables-legacy.
 pub async fn strict_chains() -> Result<Vec<StrictChain>, KernelError> {
     let mut chains = Nft::open(table())?.strict_chains().await?;
     chains.extend(crate::linux::legacy::filters()?);

@@ -1,5 +1,5 @@
-//! What kube-proxy leaves in a kernel when it is stopped: chains of iptables (over nf_tables, or legacy), the tables of its nftables
-//! mode, and IP sets. They go on deciding about packets to Services, from a state that nobody updates any more.
+//! The kernel state that a stopped kube-proxy leaves behind: iptables chains (nft or legacy), the tables of its nftables mode, and IP sets.
+//! These leftovers keep handling Service traffic with stale endpoints.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,22 +16,22 @@ mod sets;
 use crate::linux::KernelError;
 use crate::linux::netlink::{Channel, NetlinkSocket};
 
-/// Exists while `ip_set` is loaded. A question about IP sets would load it.
+/// This path exists while the `ip_set` module is loaded. Querying IP sets would load the module.
 const IP_SET: &str = "/sys/module/ip_set";
 
-/// A chain, or a table if it has no name.
+/// Identifies a netfilter chain, or a whole table if `chain` is empty.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// `ip` or `ip6`.
     family: u8,
     table: String,
     chain: String,
-    /// It belongs to `iptables-legacy`.
+    /// Whether the chain belongs to `iptables-legacy`.
     legacy: bool,
 }
 
 impl Place {
-    /// For a chain of a single Service or endpoint: what all chains of that kind are called.
+    /// Describes a per-Service or per-endpoint chain by its name pattern, such as `KUBE-SVC-*`. `None` for other chains.
     pub fn kind(&self) -> Option<String> {
         let prefix = names::prefix_for_services(&self.chain)?;
         let kind = Self {
@@ -60,18 +60,18 @@ impl fmt::Display for Place {
     }
 }
 
-/// What was found.
+/// The tables, chains and IP sets that kube-proxy has left in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leftovers {
-    /// Tables of the nftables mode.
+    /// The tables of kube-proxy's nftables mode.
     pub tables: Vec<Place>,
-    /// Chains of the iptables and ipvs modes.
+    /// The chains of kube-proxy's iptables and ipvs modes.
     pub chains: Vec<Place>,
-    /// Rules in the host's own chains that lead to them: chain and handle.
+    /// The rules in built-in chains that jump to kube-proxy's chains, as chain and rule handle.
     jumps: Vec<(Place, u64)>,
-    /// Chains that somebody else's chains use too. They stay.
+    /// kube-proxy's chains that other programs also use, and that are therefore not removed.
     pub shared: Vec<Place>,
-    /// IP sets.
+    /// The names of kube-proxy's IP sets.
     pub sets: Vec<String>,
     /// Handles of some rules that kube-proxy writes anew whenever it starts. `iptables-legacy` has no handles.
     rules: BTreeSet<(Place, u64)>,
@@ -90,7 +90,7 @@ impl Leftovers {
             .any(|place| place.chain == names::OF_IPVS_MODE)
     }
 
-    /// Whether the iptables mode has made its fixed chains, and none for a Service yet. Internal.
+    /// Whether kube-proxy's iptables mode has created its fixed chains, but no per-Service chain yet. Internal.
     #[doc(hidden)]
     pub fn lacks_services(&self) -> bool {
         let is_of_iptables_mode =
@@ -98,7 +98,7 @@ impl Leftovers {
         is_of_iptables_mode && self.chains.iter().all(|place| place.kind().is_none())
     }
 
-    /// Whether kube-proxy has written anything since an earlier search found that.
+    /// Whether kube-proxy has written tables, chains or rules since the scan that returned `before`.
     pub fn written_since(&self, before: &Self) -> bool {
         let known = [&before.tables, &before.chains, &before.shared];
         let known: BTreeSet<&Place> = known.into_iter().flatten().collect();
@@ -106,7 +106,7 @@ impl Leftovers {
         places.any(|place| !known.contains(place)) || !self.rules.is_subset(&before.rules)
     }
 
-    /// What a node says about them.
+    /// The problem text that a node reports for these leftovers. `None` if there are none.
     pub fn problem(&self) -> Option<String> {
         let parts = [
             (self.tables.len(), "tables of nftables"),
@@ -127,11 +127,11 @@ impl Leftovers {
     }
 }
 
-/// Finds and removes leftovers in the network namespace of the thread that opens it.
+/// Finds and removes kube-proxy's leftovers in the network namespace of the thread that opens it.
 #[derive(Debug)]
 pub struct KubeProxy {
     channel: Channel<NetlinkSocket>,
-    /// All chains of the last search, and what it found.
+    /// All chains seen by the last scan, and that scan's cached result.
     before: Option<(Vec<chains::Chain>, Leftovers)>,
 }
 
@@ -144,7 +144,7 @@ impl KubeProxy {
         })
     }
 
-    /// Reads what is there. Changes nothing.
+    /// Scans the kernel for kube-proxy's leftovers. Changes nothing.
     pub async fn find(&mut self) -> Result<Leftovers, KernelError> {
         let mut found = chains::find(&mut self.channel, &mut self.before).await?;
         found.rules = chains::rewritten(&mut self.channel, &found).await?;
@@ -159,7 +159,7 @@ impl KubeProxy {
         Ok(found)
     }
 
-    /// Removes it: rules and chains, then the IP sets that they used. Returns what could not be removed.
+    /// Removes the leftover rules and chains, then the IP sets that they used. Returns the errors of failed removals.
     pub async fn remove(&mut self, found: &Leftovers) -> Vec<KernelError> {
         let removed = chains::remove(&mut self.channel, found).await;
         if let Err(error) = removed.and_then(|()| legacy::remove(found)) {

@@ -8,15 +8,15 @@ pub enum KernelError {
         "no permission to change {what}: run as root or with CAP_NET_ADMIN (and CAP_NET_RAW), or announce only with --proxy none"
     )]
     Permission {
-        /// What should have been changed.
+        /// The kernel object that could not be changed.
         what: String,
     },
     /// The kernel lacks a feature.
     #[error("the kernel has no {what}: {hint}")]
     Missing {
-        /// The feature.
+        /// The missing kernel feature.
         what: String,
-        /// What to do.
+        /// How to enable the missing feature.
         hint: String,
     },
     /// The scheduler is neither built in nor a module that can be loaded.
@@ -25,15 +25,15 @@ pub enum KernelError {
          KubeProxyConfiguration; Services are not served until then"
     )]
     NoScheduler {
-        /// Its name.
+        /// The IPVS scheduler's name.
         name: String,
     },
     /// The kernel refused an operation.
     #[error("{what}: {source}")]
     Refused {
-        /// The operation and the object.
+        /// A description of the refused operation and its object.
         what: String,
-        /// The error number's text.
+        /// The errno that the kernel returned.
         source: std::io::Error,
     },
     /// The kernel did not answer a request.
@@ -41,7 +41,7 @@ pub enum KernelError {
         "{what}: the kernel did not answer, so it is not known whether this was done; the kernel is read again"
     )]
     Unanswered {
-        /// The operation and the object.
+        /// A description of the unanswered operation and its object.
         what: String,
     },
     /// The operation was not sent, because the kernel did not answer an earlier one.
@@ -49,15 +49,15 @@ pub enum KernelError {
         "{what}: not done, because the kernel did not answer an earlier request; it is tried again"
     )]
     Unsent {
-        /// The operation and the object.
+        /// A description of the unsent operation and its object.
         what: String,
     },
-    /// A message could not be understood.
+    /// The kernel's reply could not be decoded.
     #[error("{what}: unexpected answer of the kernel: {detail}")]
     Protocol {
-        /// The operation.
+        /// The operation whose reply was malformed.
         what: String,
-        /// What was wrong.
+        /// The decoding error.
         detail: String,
     },
 }
@@ -73,12 +73,12 @@ impl KernelError {
         matches!(self, Self::Unanswered { .. } | Self::Unsent { .. })
     }
 
-    /// Takes out the operation and the object. What is left names the cause alone.
+    /// Removes and returns the operation's description, so that the error names only the cause.
     pub(crate) fn take_what(&mut self) -> String {
         self.what().map(std::mem::take).unwrap_or_default()
     }
 
-    /// The same cause for this operation and object.
+    /// Replaces the operation's description, and keeps the cause.
     #[must_use]
     pub(crate) fn with_what(mut self, what: String) -> Self {
         if let Some(place) = self.what() {
@@ -99,7 +99,7 @@ impl KernelError {
         }
     }
 
-    /// The same error for another affected operation.
+    /// Copies the error, to report it for another affected operation.
     pub(crate) fn again(&self) -> Self {
         let source = |e: &std::io::Error| {
             e.raw_os_error()

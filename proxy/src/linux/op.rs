@@ -10,7 +10,7 @@ use super::nft::rule::Element;
 pub enum Op {
     /// Add a service address to `kube-ipvs0`, with its local route and our `src`.
     AddAddress(IpAddr),
-    /// Remove it.
+    /// Remove a Service IP and its local route.
     DelAddress(IpAddr),
     /// Create a virtual server, or change its scheduler, flags or persistence in place.
     SetVirtualServer(VirtualServer),

@@ -10,18 +10,18 @@ use std::path::{Path, PathBuf};
 use ferrolb_api::state_file;
 use serde::{Deserialize, Serialize};
 
-/// More than any record of ours has, in bytes. An interface takes about 400.
+/// The size limit for a state file, well above any real record. One interface takes about 400 bytes.
 pub(crate) const MAX_RECORD_BYTES: u64 = 16 << 20;
 
-/// A random text that the kernel chooses at each boot (random(4)).
+/// The path of the random ID that the kernel generates at each boot (random(4)).
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// An old value and its replacement.
+/// A kernel setting's original value, and the value that ferrolb set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) before: String,
     pub(crate) set: String,
-    /// The boot in which it was made. Earlier versions neither write nor read it.
+    /// The boot ID at the time of the change. Earlier ferrolb versions neither write nor read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) boot: Option<String>,
 }
@@ -35,7 +35,7 @@ impl Change {
         }
     }
 
-    /// The value that the setting would have without ferrolb, if it has this one now.
+    /// The value that the setting would have without ferrolb, given its current value `now`.
     pub(crate) fn original<'a>(&'a self, now: &'a str) -> &'a str {
         if now == self.set { &self.before } else { now }
     }
@@ -44,7 +44,7 @@ impl Change {
 /// Changes by the name of the setting.
 pub(crate) type Changes = BTreeMap<String, Change>;
 
-/// The record file.
+/// The state file that stores the original values of the kernel settings that ferrolb changed.
 #[derive(Debug)]
 pub(crate) struct Record {
     file: PathBuf,
@@ -108,7 +108,7 @@ impl Record {
     }
 }
 
-/// Replaces a file, which is complete at any time. Creates the state directory if it does not exist.
+/// Replaces a file atomically. Creates the state directory if it does not exist.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;

@@ -1,9 +1,9 @@
 //! The report of a sysctl or timeout that had to be set again.
 
-/// A setting that had another value than the datapath needs.
+/// A kernel setting that had drifted from the value that the datapath needs, and was set again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CorrectedSetting {
-    /// Its name: `sysctl net/ipv4/vs/conntrack`.
+    /// The setting's name, such as `sysctl net/ipv4/vs/conntrack`.
     pub what: String,
     /// The value that was found.
     pub was: String,

@@ -2,17 +2,17 @@
 
 use super::nft::rule::HookPoint;
 
-/// A base chain of somebody else that drops what none of its rules accepts.
+/// Another program's base chain with the policy DROP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrictChain {
     /// `ip`, `ip6` or `inet`.
     pub family: &'static str,
-    /// Its table.
+    /// The name of the chain's table.
     pub table: String,
-    /// Its name.
+    /// The chain's name.
     pub chain: String,
-    /// Where it filters: input, forward or output.
+    /// The chain's hook: input, forward or output.
     pub hook: HookPoint,
-    /// It belongs to `iptables-legacy`.
+    /// Whether the chain belongs to `iptables-legacy`.
     pub legacy: bool,
 }

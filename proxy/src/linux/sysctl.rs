@@ -1,20 +1,20 @@
-//! The files below `/proc/sys/net`. Those of an interface or a module may vanish at any time.
+//! Reads and writes the sysctls in `/proc/sys/net`. An interface's or module's sysctls may vanish at any time.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The path of the sysctls.
+/// The directory of the network sysctls.
 pub const NET: &str = "/proc/sys/net";
 
 /// A sysctl of one interface, as it was read.
 #[derive(Debug)]
 pub(crate) struct Sysctl {
-    /// The interface, or `default` for those that appear later.
+    /// The interface, or `default` for interfaces created later.
     pub(crate) interface: String,
-    /// Its name in the record.
+    /// The sysctl's name in the state file, such as `ipv4/conf/eth0/rp_filter`.
     pub(crate) name: String,
-    /// Unlike the names, it is exact for an interface whose name is not UTF-8.
+    /// The sysctl's file. Unlike `interface` and `name`, the path is exact even if the interface name is not UTF-8.
     pub(crate) path: PathBuf,
     pub(crate) value: String,
 }
@@ -45,7 +45,7 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     File::options().write(true).truncate(true).open(path)
 }
 
-/// Writes a value, unless the sysctl has it or is gone.
+/// Writes a sysctl, unless it already has the value or no longer exists.
 pub(crate) fn update(path: &Path, value: &str) -> io::Result<()> {
     unless_gone(read(path).and_then(|now| match now == value {
         true => Ok(()),

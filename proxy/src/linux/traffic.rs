@@ -1,6 +1,6 @@
-//! What virtual servers carry.
+//! The traffic counters of virtual servers.
 
-/// What a virtual server has carried (`IPVS_STATS_ATTR_*` of `linux/ip_vs.h`).
+/// A virtual server's traffic counters (`IPVS_STATS_ATTR_*` of `linux/ip_vs.h`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
     /// Connections.
@@ -16,12 +16,12 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Whether there was none.
+    /// Whether all counters are zero.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What was added to an earlier reading. A counter that is lower now began again.
+    /// The increase since an earlier reading. A counter that decreased is treated as having restarted from zero.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         let added = |now: u64, before| now.checked_sub(before).unwrap_or(now);
@@ -44,7 +44,7 @@ impl Traffic {
         }
     }
 
-    /// The sum of both.
+    /// Adds two sets of counters, saturating on overflow.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {

@@ -1,5 +1,5 @@
-//! The rules that count first packets for each virtual server, before and after the packet filters of others. Conntrack cannot show what
-//! a filter drops, because it enters a connection only when its first packet has passed them all.
+//! The nftables rules that count each virtual server's first packets, before and after other programs' packet filters. Conntrack cannot
+//! show filter drops, because it confirms a connection only after the first packet has passed every filter.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::plan::FrontKey;
 
 /// The most virtual servers that are counted at a time.
 const MAX_COUNTERS: u32 = SetDef::DEFAULT_SIZE;
-/// A counter is removed after so many seconds without a connection.
+/// A counter is removed after this many seconds without a connection.
 const COUNTER_TIMEOUT: u32 = 300;
 const TCP_FLAGS: Selector = Selector::Transport(13, 1);
 const SYN: u32 = 2;
@@ -35,9 +35,9 @@ pub(crate) fn sets(w: &FamilySelectors) -> [SetDef; 2] {
     ]
 }
 
-/// `exempt`: rules that return for what the datapath will drop itself.
+/// The chains that count new connections before and after the filters. `exempt` skips the packets that the datapath itself drops.
 pub(crate) fn chains(w: &FamilySelectors, exempt: Vec<Rule>) -> [Chain; 2] {
-    // Conntrack takes up a connection of another node in its middle, and many filters drop such a segment on purpose.
+    // Conntrack picks up another node's connection mid-stream as new, and many filters drop such a segment on purpose.
     let no_syn = [L4Proto(Protocol::Tcp), Masked(TCP_FLAGS, SYN, 0), RETURN];
     let chain = |name, exempt: Vec<Rule>, key, set| {
         let count = |p| rule("a new connection", &[L4Proto(p), CountBy(key, set), RETURN]);

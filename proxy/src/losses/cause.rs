@@ -26,9 +26,9 @@ pub(crate) struct Evidence<'a> {
     held: &'a Observed,
     /// The firewall chains with the policy DROP.
     chains: &'a [StrictChain],
-    /// A problem of the whole node that can lose any connection, but does not have to.
+    /// A node-wide problem that could cause any connection loss, but may be harmless.
     hazard: Option<Problem>,
-    /// A cache for IPv4 and IPv6. Filling it visits every endpoint.
+    /// The cached Service and endpoint CIDRs, for IPv4 and IPv6. Computing them visits every endpoint.
     destinations: [OnceCell<Destinations>; 2],
 }
 
@@ -138,7 +138,7 @@ fn destinations(family: Family, held: &Observed, state: &State) -> Destinations 
     let pods = pods.chain(&state.proxy().cluster_cidrs).copied();
     let reals = held.servers.values();
     let reals = reals.flat_map(|(_, reals)| reals.keys().map(|real| real.ip()));
-    // A rule for a range with an address of the node would open the node itself, or its neighbours.
+    // An accept rule for a CIDR that contains a node IP would expose the node itself, or its neighbours.
     let excludes_node = |net: &IpNet| !state.own_addresses().any(|own| net.contains(&own));
     let addresses = held.addresses.iter().copied();
     (
@@ -147,7 +147,7 @@ fn destinations(family: Family, held: &Observed, state: &State) -> Destinations 
     )
 }
 
-/// These ranges, and after them the addresses that none of them has.
+/// The merged `ranges`, followed by CIDRs for the `addresses` that are outside all ranges.
 fn covered(
     addresses: impl Iterator<Item = IpAddr>,
     ranges: impl Iterator<Item = IpNet>,

@@ -1,4 +1,4 @@
-//! What the counters of first packets have added between two readings.
+//! Computes the increase of the new-connection counters between two readings.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::plan::FrontKey;
 pub(crate) struct Counters(Option<BTreeMap<FrontKey, (Attempts, u64)>>);
 
 impl Counters {
-    /// Returns what each counter has gained. The first reading gives nothing, because its counts are from before this agent's start.
+    /// Returns each counter's increase. The first reading returns nothing, because its counts predate this agent's start.
     pub(crate) fn added(
         &mut self,
         now: BTreeMap<FrontKey, Attempts>,
@@ -20,7 +20,7 @@ impl Counters {
         for (server, now) in now {
             let (before, ahead) = match &self.0 {
                 None => (now, 0),
-                // A counter that is lower has expired and begun again.
+                // A counter that decreased has expired and restarted from zero.
                 Some(all) => (all.get(&server).copied())
                     .filter(|(before, _)| before.reached <= now.reached)
                     .unwrap_or_default(),

@@ -12,12 +12,12 @@ use super::{Leg, Loss, Losses, MAX_REMEMBERED_AGE, MAX_SHOWN_AGE, MIN_LOST, Seve
 use crate::plan::{FrontKey, ServicePlan};
 use crate::planner::Planner;
 
-/// How many addresses a sentence names.
+/// The maximum number of addresses listed in one sentence of a loss report.
 const MAX_NAMED: usize = 3;
-/// How many findings the text of a Service has.
+/// The maximum number of findings described in one Service's loss report.
 const MAX_FINDINGS_PER_TEXT: usize = 2;
 
-/// The connections that a Service loses on one leg, to the endpoints of one node.
+/// A Service's lost connections on one segment of the path (`leg`), to the endpoints on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Finding {
     pub(super) severity: Severity,
@@ -59,7 +59,7 @@ pub(super) fn endpoints(
     all
 }
 
-/// The findings of each Service, the worst first. Forgets the paths that no plan has any more.
+/// Groups connection losses by Service, most severe first. Forgets the paths that are no longer in any plan.
 pub(super) fn findings(
     losses: &mut Losses,
     planner: &Planner,

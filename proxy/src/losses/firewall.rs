@@ -17,14 +17,14 @@ use crate::linux::nft::rule::HookPoint;
 pub(crate) enum Packets {
     /// Requests to Service IPs.
     Requests,
-    /// Requests to node ports (kubernetes#97225).
+    /// Requests to NodePorts (kubernetes#97225).
     NodePorts,
     /// Replies of endpoints.
     Replies,
 }
 
 impl Packets {
-    /// Whether so many losses in a row point to a firewall. Clients retransmit, so two requests count as one connection.
+    /// Whether `lost` consecutive losses point to a firewall. Clients retransmit, so two requests count as one connection.
     pub(crate) fn are_blocked(self, lost: u64) -> bool {
         is_total_loss(
             if self == Self::Replies {
@@ -76,7 +76,7 @@ impl Firewall<'_> {
         let rule = |hook| match (packets, self.datapath, hook) {
             (Packets::Replies, _, Forward) | (_, Kind::Ipvs, Output) => Some(To::Ranges(pods)),
             (Packets::Requests, Kind::Ipvs, Input) => Some(To::Ranges(services)),
-            // INPUT is for an endpoint in the network of this host.
+            // INPUT applies to host-network endpoints on this node.
             (Packets::Requests, Kind::Nftables, Forward | Input) => Some(To::Translated),
             (Packets::NodePorts, _, Input) => Some(To::NodePorts),
             _ => None,
@@ -119,7 +119,7 @@ impl Firewall<'_> {
     }
 }
 
-/// The warning about chains that no client is known to pass.
+/// The warning about default-drop firewall chains that no client is known to have passed.
 pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
     let to = match chains.iter().any(|c| c.hook == HookPoint::Forward) {
         true => To::Translated,
@@ -148,16 +148,16 @@ pub fn in_the_way_of(datapath: Kind, chains: &[StrictChain]) -> Option<String> {
     (!all.is_empty()).then(|| all.join(". "))
 }
 
-/// What a proposed rule lets packets reach.
+/// The destinations that a suggested firewall rule accepts.
 #[derive(Debug, Clone, Copy)]
 enum To<'a> {
     Ranges(&'a [IpNet]),
     NodePorts,
-    /// Whatever a destination was translated to.
+    /// Any DNATed destination.
     Translated,
 }
 
-/// The most ranges in a proposed rule.
+/// The maximum number of CIDRs in a suggested firewall rule.
 const MAX_RANGES_PER_RULE: usize = 8;
 
 fn described(c: &StrictChain, to: To<'_>) -> String {
@@ -187,7 +187,7 @@ fn described(c: &StrictChain, to: To<'_>) -> String {
     )
 }
 
-/// A command that adds the missing rule. Tables of iptables are changed with iptables, which cannot read every rule of nft.
+/// A command that adds the missing accept rule. Uses iptables for iptables' own tables, because iptables cannot parse every nft rule.
 fn remedy(c: &StrictChain, to: To<'_>) -> String {
     let StrictChain {
         family,
@@ -204,7 +204,7 @@ fn remedy(c: &StrictChain, to: To<'_>) -> String {
         _ => None,
     };
     let iptables = iptables.filter(|_| table == "filter" && chain.chars().all(char::is_uppercase));
-    // With IPVS, only answers pass FORWARD.
+    // With IPVS, only replies pass FORWARD.
     let to = Some(to).filter(|to| *hook != HookPoint::Forward || matches!(to, To::Translated));
     let (first, last) = (NODE_PORTS.start, NODE_PORTS.end - 1);
     let list = |ranges: &[IpNet]| {

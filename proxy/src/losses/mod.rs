@@ -37,22 +37,22 @@ pub(crate) use replies::Replies;
 
 /// The fewest lost connections that count as a failure and not as chance.
 const MIN_LOST: u64 = 5;
-/// A loss is shown for so long after the last lost connection.
+/// A loss is shown for this long after the last lost connection.
 const MAX_SHOWN_AGE: Duration = Duration::from_secs(5 * 60);
-/// A loss stays an alarm for this time after the last attempt, or for twice the usual pause. Without clients, no success would end it.
+/// An alarm lasts this long after the last attempt, or twice the usual gap between losses. Without clients, no success would clear it.
 const MIN_ALARM_AGE: Duration = Duration::from_secs(40);
-/// If the other endpoints have each served so many clients meanwhile, an endpoint is out of use, and its alarm waits for no rare client.
+/// A failing endpoint counts as unused once each other endpoint has served this many clients. Its alarm then ignores infrequent clients.
 const MIN_BYPASSED: u64 = 20;
 /// How long a loss is remembered, so that a job that is denied every hour does not raise a new alarm each time.
 const MAX_REMEMBERED_AGE: Duration = Duration::from_secs(25 * 3600);
 /// An alarm becomes a note after this time, because a NetworkPolicy or a port scan looks like a fault and never ends.
 const MAX_ALARM_TIME: Duration = Duration::from_secs(3600);
-/// An endpoint for UDP has stopped answering after this time at the earliest.
+/// The minimum time without replies before a UDP endpoint counts as no longer answering.
 const MIN_SILENCE: Duration = Duration::from_secs(30);
-/// Handshakes that get stuck within this time are one burst, as those of a scan are.
+/// Handshakes that stall within this time count as one burst, such as a port scan causes.
 const BURST_TIME: Duration = Duration::from_secs(1);
 
-/// Whether so many connections were lost, without a single success, that their way is broken.
+/// Whether enough connections were lost, without a single success, to consider their path broken.
 fn is_total_loss(lost: u64, succeeded: u64) -> bool {
     lost >= MIN_LOST && succeeded == 0
 }
@@ -62,69 +62,69 @@ fn is_failing(lost: u64, attempts: u64) -> bool {
     lost > attempts / 4
 }
 
-/// Where connections are lost.
+/// The segment of the path between client and endpoint on which connections are lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Leg {
-    /// The first packet does not leave this node, or does not reach its own endpoint.
+    /// The first packet does not leave this node, or does not reach a local endpoint.
     Node,
-    /// It is sent on, and no answer comes.
+    /// This node forwards the first packet, but the endpoint does not reply.
     Beyond,
-    /// The answer comes, and the client does not react.
+    /// The endpoint replies, but the client never completes the handshake.
     Back,
 }
 
 /// How serious a loss is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Too few connections have tried to be sure.
+    /// There were too few connection attempts to be sure of a fault.
     Few,
     /// The loss may be intended or harmless: it has lasted for long, has ceased, or may come from stray datagrams or a scan.
     Note,
-    /// A problem.
+    /// The loss is reported as a problem.
     Alarm,
 }
 
-/// What is reported of a Service that loses connections.
+/// The report for a Service that loses new connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loss {
-    /// How serious it is.
+    /// How serious the loss is.
     pub severity: Severity,
-    /// Where they are lost.
+    /// The path segments on which connections are lost.
     pub legs: BTreeSet<Leg>,
-    /// The facts, and their likely causes.
+    /// A description of the losses and their likely causes.
     pub text: String,
 }
 
-/// A virtual server, a leg, and the endpoint at which that leg begins or ends. A filter hides the endpoint.
+/// A virtual server, a path segment and its endpoint. The endpoint is `None` for drops on this node, which conntrack never records.
 type Path = (FrontKey, Leg, Option<SocketAddr>);
 
-/// Whether anybody can cause such losses at a healthy endpoint: with datagrams that it ignores, or handshakes that are left open.
+/// Whether any client could cause losses on this path at a healthy endpoint, with ignored datagrams or half-open handshakes.
 fn may_be_noise((server, leg, _): Path) -> bool {
     leg == Leg::Back || leg == Leg::Beyond && server.2 == Protocol::Udp
 }
 
-/// The attempts on a path since they began to fail.
+/// The connection attempts on a path since the path began to fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Streak {
     lost: u64,
     attempts: u64,
-    /// How many of the latest attempts went well.
+    /// The number of connection attempts since the last reading with significant losses.
     calm: u64,
     last: Instant,
     /// When a connection may last have taken this path.
     last_attempt: Instant,
-    /// How many connections the average other endpoint has served since this one got any.
+    /// The average number of connections that each other endpoint has served since this endpoint last got one.
     bypassed: u64,
-    /// The time between the looks that have found losses. A long one fades slowly, because clients may come in bursts.
+    /// The interval between readings that found losses. A long interval decays slowly, because clients may come in bursts.
     pause: Duration,
-    /// For how long connections have been lost. Where that may be noise, each success begins this time anew.
+    /// How long connections have been lost. On paths where losses may be noise, each success resets this duration.
     lasted: Duration,
-    /// For [`Leg::Node`]: the endpoints for which connections have left meanwhile.
+    /// For [`Leg::Node`]: the endpoints to which this node did forward connections during the streak.
     reached: BTreeSet<SocketAddr>,
 }
 
 impl Leg {
-    /// The word for it in a metric.
+    /// The metric label value for this path segment.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node => "node",
@@ -134,11 +134,11 @@ impl Leg {
     }
 }
 
-/// How a virtual server has been seen to answer.
+/// When a virtual server last replied, and how long a silence is normal.
 #[derive(Debug, Clone, Copy)]
 struct Answers {
     last: Instant,
-    /// For how long it may seem silent while it serves lasting flows. Their answers show only in listings, so this follows the pauses.
+    /// The tolerated time without replies. Replies on long-lived flows show only in conntrack dumps, so this adapts to the observed gaps.
     patience: Duration,
 }
 
@@ -162,7 +162,7 @@ impl Losses {
         }
     }
 
-    /// Takes in what has happened since the last call.
+    /// Records the connection attempts and outcomes since the last call.
     fn observe(
         &mut self,
         attempts: &BTreeMap<FrontKey, Attempts>,
@@ -211,7 +211,7 @@ impl Losses {
         }
     }
 
-    /// Counts a sample's successes for each losing endpoint to which it sent no client.
+    /// Adds the sample's average successes per endpoint to `bypassed`, for each failing endpoint that got no connection in the sample.
     fn note_bypassed(&mut self, server: FrontKey, sample: &Sample) {
         let completed: u64 = sample.values().map(|one| one.completed).sum();
         let Some(for_each_endpoint) = completed.checked_div(sample.len() as u64) else {
@@ -241,7 +241,7 @@ impl Losses {
         if attempts == 0 {
             return;
         }
-        // A partial loss that becomes total is a new one, however old the first is.
+        // A partial loss that becomes total starts a new streak, however old the previous streak is.
         let goes_on = |old: &Streak| {
             let usual_successes = attempts * (old.attempts - old.lost) / old.attempts;
             !is_total_loss(usual_successes, succeeded)
@@ -271,7 +271,7 @@ impl Losses {
             streak.calm = 0;
             streak.last = now;
         } else {
-            // After a total loss, one success shows the cure. After a partial one, it may be luck.
+            // After a total loss, one success proves recovery. After a partial loss, a success may be luck.
             let before = streak.attempts - streak.calm;
             streak.calm += attempts;
             let usual_losses = streak.calm * streak.lost / before.max(1);
@@ -294,14 +294,14 @@ impl Losses {
 }
 
 impl Streak {
-    /// How serious it is, provided that enough connections are lost.
+    /// The severity of this streak of losses, assuming that enough connections were lost.
     fn severity(&self, path: Path, answers: Option<&Answers>, now: Instant) -> Severity {
         let patience = match (path.1, answers) {
             _ if !may_be_noise(path) => Duration::ZERO,
             (Leg::Back, None) => Duration::ZERO,
             (Leg::Back, Some(_)) => BURST_TIME,
             (_, Some(answers)) => answers.patience,
-            // The Service may only receive.
+            // A UDP Service that has never replied may be receive-only.
             (_, None) => Duration::MAX,
         };
         let goes_on = if self.bypassed < MIN_BYPASSED {

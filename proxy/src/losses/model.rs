@@ -23,7 +23,7 @@ use crate::snapshot::{LOST_CONNECTIONS, PACKET_FILTER, proxy_problem};
 #[cfg(test)]
 mod tests;
 
-/// How many Services are named under the problems. One firewall can stop them all.
+/// The maximum number of Services reported individually for lost connections. One firewall can block every Service.
 const MAX_SERVICES_WITH_PROBLEMS: usize = 10;
 
 /// Traffic that a firewall drops or accepts as a whole.
@@ -34,7 +34,7 @@ pub(crate) struct LossModel {
     datapath: Kind,
     counters: Counters,
     paths: Losses,
-    /// The losses of external clients since their last success with any Service.
+    /// The consecutive lost connections of external clients in each traffic class. A success with any Service resets the count.
     lost_in_a_row: BTreeMap<Class, u64>,
     /// The DROP chains that requests pass, and whether the latest clients have passed those chains.
     request_chains: BTreeMap<Family, (Vec<StrictChain>, bool)>,
@@ -81,10 +81,10 @@ impl LossModel {
         self.set_losses(found.into_iter().filter_map(loss).collect());
     }
 
-    /// The class of the packets on one leg of a virtual server. `None` for a leg outside this node.
+    /// The firewall traffic class of a virtual server's packets on one path segment. `None` for a segment outside this node.
     fn class(&self, server: &FrontKey, leg: Leg, planner: &Planner) -> Option<Class> {
         let packets = match (leg, planner.holder(server)?.1) {
-            // With nftables, a firewall sees only the endpoint.
+            // With nftables, a firewall sees only the DNATed destination, not the NodePort.
             (Leg::Node, Reach::NodePort) if self.datapath == Kind::Ipvs => Packets::NodePorts,
             (Leg::Node, _) => Packets::Requests,
             (Leg::Back, _) => Packets::Replies,
@@ -101,7 +101,7 @@ impl LossModel {
         }
     }
 
-    /// Counts by class. ClusterIPs are excluded, because firewalls usually accept pods and the node itself.
+    /// Counts consecutive losses per traffic class. ClusterIPs are excluded, because firewalls usually accept pods and the node itself.
     fn count_clients(
         &mut self,
         attempts: &BTreeMap<FrontKey, Attempts>,
@@ -132,7 +132,7 @@ impl LossModel {
         }
     }
 
-    /// Finds the chains that no client is known to pass. They are no problem yet, because no client may have tried.
+    /// Finds the default-drop chains that no client is known to have passed. They are only suspects, because no client may have tried.
     fn suspect_firewalls(&mut self, evidence: &Evidence<'_>) {
         self.suspected.clear();
         for family in Family::ALL {
@@ -149,7 +149,7 @@ impl LossModel {
         }
     }
 
-    /// Blames a firewall for each class that is lost completely, and that has an alarm without a known cause.
+    /// Blames a firewall for each traffic class that is lost completely, and that has an alarm without a known cause.
     fn blame_firewalls<'a>(
         &mut self,
         findings: impl Iterator<Item = &'a Finding>,
@@ -239,7 +239,7 @@ impl LossModel {
         Arc::clone(&self.losses)
     }
 
-    /// The Services whose losses are alarms, each with the names of the failing legs.
+    /// The Services whose losses are alarms, each with the names of the failing path segments.
     pub(crate) fn alarm_legs(&self) -> impl Iterator<Item = (&ObjectKey, Vec<&'static str>)> {
         self.losses
             .iter()

@@ -1,7 +1,7 @@
-//! Holds the outcomes of a virtual server back until they are a fair sample of its new connections.
+//! Buffers a virtual server's connection outcomes until they are an unbiased sample of its new connections.
 //!
-//! The rules count a connection when it begins. Conntrack reports a refusal at once, but a connection that lasts or hangs only in a
-//! listing, which is rare on a busy node.
+//! The nftables rules count a connection when it begins. Conntrack reports a refusal at once, but a long-lived or hanging connection shows
+//! only in a dump, and dumps are rare on a busy node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::{MIN_LOST, is_failing};
 use crate::datapath::kernel::Outcomes;
 
-/// Some outcomes never arrive, for example when the kernel drops events. So the count begins anew after this time.
+/// Pending counts are reset after this time, because some outcomes never arrive, for example when the kernel drops events.
 const MAX_AGE: Duration = Duration::from_secs(10 * 60);
 
 pub(super) type Sample = BTreeMap<SocketAddr, Outcomes>;
@@ -22,7 +22,7 @@ pub(super) struct Pending {
     begun: u64,
     /// The connections that began before the last sample, and had no outcome in it.
     earlier: u64,
-    /// How many of the `earlier` connections began before a loss ended. If they turn out to be lost, they start no new one.
+    /// How many of the `earlier` connections began before the last recovery. If they turn out to be lost, they start no new loss streak.
     before_cure: u64,
     held: Sample,
 }
@@ -54,13 +54,13 @@ impl Pending {
         self.begun + self.earlier > 0 && now < self.since + MAX_AGE
     }
 
-    /// The last sample has ended a loss.
+    /// Records that the last sample showed a recovery, so that older pending connections start no new loss streak.
     pub(super) fn cured(&mut self) {
         self.before_cure = self.earlier;
     }
 
-    /// Takes in one look, and returns what can be judged now. `has_pickups`: the refusals may include connections of another node,
-    /// which conntrack has picked up in mid-stream and an endpoint has reset.
+    /// Adds one reading, and returns the outcomes that are ready for evaluation. With `has_pickups`, the refusals may include another
+    /// node's connections, which conntrack picked up mid-stream and an endpoint then reset.
     pub(super) fn add(&mut self, begun: u64, new: &Sample, has_pickups: bool) -> Sample {
         self.begun += begun;
         for (endpoint, one) in new {
@@ -80,7 +80,7 @@ impl Pending {
         }
         let mut sample = std::mem::take(&mut self.held);
         let (expected, mut known) = (self.earlier + self.begun, total(&sample));
-        // More outcomes than SYNs prove that some refusals were pickups, but not which.
+        // More outcomes than SYNs prove that some refusals were mid-stream pickups, but not which.
         if has_pickups && known > expected {
             known -= sample.values().map(|one| one.unanswered).sum::<u64>();
             sample.retain(|_, one| one.unanswered == 0);

@@ -1,6 +1,6 @@
-//! Whether this node can answer the clients that are steered to it. Lost connections alone do not show that, because a NetworkPolicy or
-//! forged source addresses lose some too. Nor does a route that leads off the LAN, which may work. Both together do, if no connection
-//! succeeds by that route. Pure.
+//! Detects when this node's direct forwarding (DSR) replies cannot reach clients. Lost connections alone are no proof, because a
+//! NetworkPolicy or spoofed source IPs cause losses too. Nor is a return route that leaves the LAN, which may work. Both together are
+//! proof, if no connection succeeds over that route. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,21 +13,21 @@ use crate::datapath::direct::kernel::records::Connection;
 use crate::linux::conntrack::{Entry, Phase};
 use crate::plan::FrontKey;
 
-/// The most clients of each fate whose routes are looked up.
+/// The maximum number of clients per connection outcome whose return routes are looked up.
 const MAX_SAMPLED_CLIENTS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Completed,
     HalfOpen,
-    /// It has a record, and has not reached conntrack.
+    /// Direct forwarding has recorded the connection, but conntrack has no entry for it.
     Untracked,
 }
 
-/// What has become of some clients' connections since the last review.
+/// A sample of the outcomes of directly forwarded connections since the last conntrack scan.
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
-    /// The entries that had completed at the last review, in order. The route may have changed since they did.
+    /// The sorted conntrack IDs of the connections that were established at the last scan. Their return route may have changed since.
     completed_before: Vec<u32>,
     completed: Vec<u32>,
     untracked: BTreeSet<Connection>,
@@ -35,7 +35,7 @@ pub(crate) struct Replies {
 }
 
 impl Replies {
-    /// Begins a review with some of the records.
+    /// Starts a conntrack scan. `records` is a sample of the connections that direct forwarding has recorded.
     pub(crate) fn begin(&mut self, records: BTreeSet<Connection>) {
         self.completed.sort_unstable();
         *self = Self {
@@ -71,7 +71,7 @@ impl Replies {
         }
     }
 
-    /// Ends a review, and returns a client that cannot be answered. `way_back` is `None` for one whose replies leave by the LAN.
+    /// Ends a scan, and returns a client that replies cannot reach. `way_back` returns `None` if a client's replies leave by the LAN.
     pub(crate) fn unanswerable(
         &mut self,
         way_back: impl Fn(FrontKey, IpAddr) -> Option<WayBack>,

@@ -18,7 +18,7 @@ struct Node {
     server: FrontKey,
     losses: Losses,
     now: Instant,
-    /// The time between two looks.
+    /// The time between two counter readings.
     pause: Duration,
 }
 
@@ -46,14 +46,14 @@ impl Node {
         self.planner.take_all();
     }
 
-    /// What is said after a minute in which so many first packets were dropped, and in which each endpoint had so many connections
-    /// that were unanswered, half open and completed.
+    /// The loss reported after a minute in which `dropped` first packets were dropped. `outcomes` has each endpoint's counts of unanswered,
+    /// half-open and completed connections.
     fn after(&mut self, dropped: u64, outcomes: &[(&str, [u64; 3])]) -> Option<Loss> {
         let passed = outcomes.iter().flat_map(|(_, counts)| counts).sum();
         self.look(dropped, passed, outcomes)
     }
 
-    /// Whether there is an alarm after a look at which so many connections had begun, and one endpoint had these outcomes.
+    /// Whether an alarm is raised after a reading with `begun` new connections and these outcomes at one endpoint.
     fn alarms(&mut self, begun: u64, outcomes: [u64; 3]) -> bool {
         self.look(0, begun, &[("b1", outcomes)])
             .is_some_and(|loss| loss.severity == Severity::Alarm)

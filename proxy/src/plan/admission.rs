@@ -1,4 +1,4 @@
-//! Which external addresses a node may take. Any tenant can write any address into `spec.externalIPs`, so every other owner of
+//! Decides which external IPs a node may serve. Any tenant can write any IP into `spec.externalIPs`, so every other owner of
 //! the address has precedence:
 //!
 //! - An address of another node is served there and not here.
@@ -17,20 +17,20 @@ use super::Cause;
 use crate::config::{ExternalIps, NODE_PORTS};
 use crate::state::State;
 
-/// The decision on an external address.
+/// Whether and how this node serves an IP from `spec.externalIPs`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// It is served here and must be made local.
+    /// This node serves the external IP and must make it a local address.
     Bind,
-    /// It is this node's own. It stays where it is and is served on free ports.
+    /// The external IP is this node's own address. It stays on its interface and is served on free ports.
     Own,
-    /// Another node owns it and serves it, or it was yielded to a host.
+    /// Another node owns and serves the external IP, or the IP was yielded to a LAN host.
     Elsewhere,
-    /// Nobody serves it.
+    /// No node serves the external IP.
     Refused(Cause),
 }
 
-/// Decides on an address that a Service names in `spec.externalIPs`.
+/// Decides whether this node serves an IP from a Service's `spec.externalIPs`.
 pub(super) fn admit(state: &State, service: &ObjectKey, addr: IpAddr) -> Admission {
     if state.external_ips() == ExternalIps::Off {
         return Admission::Refused(Cause::Off);
@@ -61,7 +61,7 @@ pub(super) fn admit(state: &State, service: &ObjectKey, addr: IpAddr) -> Admissi
     }
 }
 
-/// Why a node port cannot be taken. A cluster with a wider range than usual may choose a port on which its nodes listen.
+/// The reason to refuse a NodePort, if any. A cluster with a widened NodePort range may allocate a port on which its nodes listen.
 pub(super) fn node_port(
     state: &State,
     addr: IpAddr,
@@ -73,7 +73,7 @@ pub(super) fn node_port(
     taken.then_some(Cause::Listener)
 }
 
-/// Why a port of a load-balancer address cannot be taken. Ports can conflict only if the address is also this machine's own.
+/// The reason to refuse a port on a load-balancer IP, if any. Ports can conflict only if the IP is also this host's own address.
 pub(super) fn balanced_port(
     state: &State,
     addr: IpAddr,
@@ -90,7 +90,7 @@ pub(super) fn balanced_port(
     }
 }
 
-/// Why a port on an address of this node cannot be taken.
+/// The reason to refuse a Service port on one of this node's own IPs, if any.
 pub(super) fn own_port(
     state: &State,
     addr: IpAddr,

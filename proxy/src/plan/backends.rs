@@ -1,4 +1,4 @@
-//! The treatment of each endpoint of a Service, computed once for all ports that it serves.
+//! Computes the weight and state of each Service endpoint, once for all ports that the endpoint serves.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -10,8 +10,7 @@ use ferrolb_api::view::TrafficPolicy;
 use super::{Backend, Place, Role, Way};
 use crate::state::State;
 
-/// The most endpoints times fronts that a node programs for one Service. More would fill the memory of the kernel and of the
-/// node.
+/// The limit on endpoints times frontends that a node programs for one Service. More would exhaust kernel and node memory.
 pub(super) const MAX_REAL_SERVERS_PER_SERVICE: usize = 20_000;
 
 /// The endpoints of a selection, ordered by address and port. `returning` is the selection for clients with an affinity.
@@ -63,8 +62,8 @@ pub(super) fn backends(
         .collect()
 }
 
-/// Whether a Pod is being deleted on another node that does not answer. Such a Pod stays in the slices, and if the node is dead, nobody
-/// ends its connections.
+/// Whether the endpoint's pod is terminating on another node that is NotReady. Such a pod stays in the EndpointSlices, and if the node is
+/// dead, nothing closes its connections.
 fn is_lost(state: &State, target: &Target<'_>) -> bool {
     let node = target.endpoint.node.as_deref();
     let ends = target.endpoint.terminating && !target.local;
@@ -87,9 +86,8 @@ fn role(selection: &Selection<'_>, policy: TrafficPolicy, target: &Target<'_>, l
     }
 }
 
-/// Keeps at most `most` endpoints of a set. Those that take new connections come first, then those on this node. Among the rest,
-/// the choice differs from node to node and changes little when an endpoint comes or goes. Returns whether any had to be left
-/// out.
+/// Disables all but `most` endpoints, preferring endpoints that take new connections, then local endpoints. Among the rest, the choice
+/// differs between nodes and changes little when an endpoint is added or removed. Returns whether any endpoint was disabled.
 pub(super) fn limit(backends: &mut [Backend], most: usize, node: &str) -> bool {
     if backends.len() <= most {
         return false;

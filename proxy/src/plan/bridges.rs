@@ -9,7 +9,7 @@ use crate::snapshot::proxy_problem;
 use crate::state::State;
 use crate::surroundings::Bridge;
 
-/// Pods of one bridge that cannot reach each other through a Service, because the replies cross the bridge unseen.
+/// Reports pods on one bridge that cannot reach each other through a Service, because the bridged replies bypass netfilter.
 pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem> {
     if bridged_pods {
         let text = "--bridged-pods has no effect, because this node has no bridge for pods and its Node has no podCIDR: leave it out";

@@ -1,9 +1,9 @@
-//! Which Service gets a key (address, port, protocol) that several want.
+//! Resolves conflicts between Services that claim the same frontend (IP, port and protocol).
 //!
 //! The strongest kind of address wins: ClusterIP, then load balancer, then node port, then external address. Within a kind the
 //! oldest Service wins: the lower creation time, then the lower uid. Objects from files may have neither. One without a creation
-//! time comes after those that have one. Among those, the order of their arrival counts. The name decides only between
-//! Services that appeared in a folder at the same moment.
+//! time comes after those that have one. Without creation times, the arrival order counts. The name decides only between
+//! Services that appeared in a directory at the same moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,20 +30,20 @@ fn age(service: &Service) -> impl Ord + '_ {
 #[derive(Debug, Clone)]
 struct Claim {
     service: Arc<Service>,
-    /// In the order of the keys.
+    /// The frontends that the Service claims, sorted, each with its address type.
     keys: LiteMap<FrontKey, Reach>,
 }
 
-/// The claims of all Services.
+/// The frontends (IP, port and protocol) that each Service claims.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Claims {
     services: BTreeMap<ObjectKey, Claim>,
-    /// The Services that want each key. Almost always, that is one.
+    /// The Services that claim each frontend. There is almost always only one.
     keys: BTreeMap<FrontKey, SmallSet<ObjectKey>>,
 }
 
 impl Claims {
-    /// The Service that has a key, and on which kind of address.
+    /// The Service that wins a frontend, and the address type for which it uses the frontend.
     pub(super) fn holder(&self, key: &FrontKey) -> Option<(&ObjectKey, Reach)> {
         let all = self.keys.get(key)?.into_iter();
         let ranked = all.filter_map(|name| {
@@ -54,8 +54,8 @@ impl Claims {
         Some((name, reach))
     }
 
-    /// Replaces the claims of a Service. Other Services that win or lose a key as a result, or now lose it to another one, go
-    /// into `affected`.
+    /// Replaces a Service's frontend claims. Adds to `affected` the other Services that win or lose a frontend as a result, or now lose it
+    /// to a different Service.
     pub(super) fn set(
         &mut self,
         key: &ObjectKey,
@@ -69,7 +69,7 @@ impl Claims {
             keys.shrink_to_fit();
             Claim {
                 service: Arc::clone(service),
-                // No key is wanted twice.
+                // `requests` returns no duplicates among the frontends that are not refused.
                 keys: LiteMap::from_sorted_store_unchecked(keys),
             }
         });
@@ -110,7 +110,7 @@ impl Claims {
         }
     }
 
-    /// The Service that has a key which a Service other than `than` wants.
+    /// The Service that wins `front`. `None` unless a Service other than `than` claims that frontend.
     fn contested(&self, front: &FrontKey, than: &ObjectKey) -> Option<ObjectKey> {
         let all = self.keys.get(front)?;
         if all.into_iter().all(|name| name == than) {

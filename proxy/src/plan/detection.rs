@@ -1,4 +1,4 @@
-//! Checks whether the ranges of the KubeProxyConfiguration match the pods that exist, and the addresses of this node.
+//! Checks the CIDRs in the KubeProxyConfiguration against the actual pod IPs and this node's IPs.
 
 use std::net::IpAddr;
 
@@ -11,24 +11,24 @@ use ipnet::IpNet;
 use super::ranges::merged;
 use crate::state::State;
 
-/// What follows when a pod is not recognised.
+/// The warning text for the consequences when local traffic detection misses a pod.
 const FOLLOWS: &str = "connections of such pods to ClusterIPs are masqueraded, and a Service with externalTrafficPolicy Local serves them \
                        only from endpoints of this node";
 
 #[doc(hidden)]
 pub use crate::compat::aliases::doubts;
 
-/// The pods that were seen so far.
+/// Caches the IP families in which a pod has been found inside the configured pod CIDRs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Seen {
-    /// The ranges that were asked about.
+    /// The pod CIDRs that were checked.
     ranges: Vec<IpNet>,
-    /// The families in which a pod was seen in them.
+    /// The IP families with at least one pod inside `ranges`.
     families: Vec<Family>,
 }
 
-/// What looks misconfigured: a family in which pods were seen, but none in the ranges of pods, and a Node without such ranges. Looks at
-/// all endpoints as long as that is so, and at none afterwards.
+/// Warns if an IP family has pods but none inside the pod CIDRs, or if `NodeCIDR` mode finds no `podCIDRs` on the Node. Scans all endpoints
+/// on each call until a matching pod is found, and none afterwards.
 pub fn warnings(state: &State, seen: &mut Seen) -> Vec<Problem> {
     let config = state.proxy();
     let own = || state.own_node().map(|n| n.pod_cidrs.clone());
@@ -77,12 +77,12 @@ pub fn warnings(state: &State, seen: &mut Seen) -> Vec<Problem> {
     said
 }
 
-/// Ranges for node ports that contain no address of this node, while there are node ports.
+/// Warns if NodePorts exist but `nodePortAddresses` matches none of this node's IPs.
 pub fn no_node_ports(state: &State) -> Option<Problem> {
     let NodePortAddresses::Ranges(ranges) = &state.proxy().node_port_addresses else {
         return None;
     };
-    // A range with all addresses stands for a family that the configuration does not limit.
+    // A /0 CIDR stands for an IP family that the configuration does not restrict.
     let limits = || ranges.iter().filter(|range| range.prefix_len() > 0);
     let mut served = state.node_port_addresses();
     let is_unused = (ranges.is_empty() || limits().next().is_some())
@@ -103,7 +103,7 @@ fn warning(field: &str, text: String) -> Problem {
     Problem::new(Subject::Kind { kind }, Cause::Invalid { text }).field(field)
 }
 
-/// A pod in the ranges, or else any pod. Hosts are not pods.
+/// Finds a pod IP inside `ranges` (`true`), or else any pod IP (`false`). Skips node IPs. `only` limits the search to one node.
 fn first(
     state: &State,
     family: Family,
@@ -168,12 +168,12 @@ mod tests {
             ),
             "{said:?}"
         );
-        // A host is no pod, and without a pod there is nothing to warn of.
+        // A host-network endpoint does not count as a pod, and without pods there is no warning.
         assert!(warnings(&state(far.clone(), &["A"], &[]), &mut seen).is_empty());
         let near = by(&["10.244.0.0/16"], DetectLocal::ClusterCidr);
         assert!(warnings(&state(near.clone(), &["b1", "a1"], &[]), &mut seen).is_empty());
         assert_eq!(seen.families, [Family::V4]);
-        // The question is asked again for other ranges.
+        // Changing the CIDRs repeats the check.
         assert_eq!(warnings(&state(far, &["a1"], &[]), &mut seen).len(), 1);
     }
 

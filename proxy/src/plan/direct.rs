@@ -1,4 +1,4 @@
-//! Which fronts have direct forwarding, and what each node has to offer there. Unlike the rest of a plan, that is the same on all nodes.
+//! Plans direct forwarding (DSR): its frontends and each node's traffic share. Unlike the rest of a plan, this is the same on all nodes.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -14,22 +14,22 @@ use super::fronts::FrontRequest;
 use super::{Front, Masquerade, Reach, Standing};
 use crate::state::State;
 
-/// The endpoints of a front, by their nodes.
+/// The endpoints of a direct forwarding (DSR) frontend, grouped by node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Direct {
     /// Every node with an endpoint, and its share of the new connections, which may be 0. Endpoints without a node have the empty name.
     pub nodes: BTreeMap<SmolStr, u32>,
-    /// For each node with a share, a hash of the endpoints behind it.
+    /// A hash of each node's active endpoints, for the nodes that get new connections.
     pub endpoints: BTreeMap<SmolStr, u64>,
-    /// The Service has the policy Local.
+    /// Whether the Service has `externalTrafficPolicy: Local`.
     pub is_local: bool,
-    /// If the client's address alone chooses the node: for how many seconds the client stays there after that choice has changed.
+    /// Set if the source IP alone selects the node: the seconds for which a client stays on its old node after the selection changes.
     pub affinity: Option<u32>,
-    /// The longest grace period of its Pods, if one is not the default.
+    /// The longest non-default termination grace period among the endpoints' pods, in seconds.
     pub grace: Option<NonZeroU16>,
 }
 
-/// Only an address that every node serves can be steered. An SCTP association may come from several addresses.
+/// Whether a frontend uses direct forwarding. Every node must serve its IP. SCTP is excluded because associations may be multihomed.
 pub(super) fn applies(state: &State, service: &Service, request: &FrontRequest) -> bool {
     let (addr, _, protocol) = request.key;
     matches!(request.reach, Reach::LoadBalancer | Reach::External)
@@ -65,7 +65,7 @@ impl Direct {
         }
     }
 
-    /// A target serves the front as under Local. Any other node keeps the policy, for packets that reach it all the same.
+    /// Switches a frontend to the `Local` policy if this node is a DSR target. Other nodes keep the Service's policy for stray packets.
     pub(super) fn adapt(&self, front: &mut Front, service: &Service, state: &State) {
         let Standing::Served(served) = &mut front.standing else {
             return;
@@ -73,7 +73,7 @@ impl Direct {
         if !state.can_steer() {
             return;
         }
-        // On all nodes, so that the connections of pods last when their node ceases to be a target.
+        // Set on all nodes, so that connections from pods survive when their node stops being a DSR target.
         served.inside_reaches_all = true;
         if !state.is_unsteered(&service.key)
             && self

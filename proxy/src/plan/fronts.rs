@@ -1,4 +1,4 @@
-//! On which addresses a Service wants to be served, and which of them it may have if no other Service wants them.
+//! Lists the frontends (IP, port and protocol) that a Service requests, and refuses the ones that it may not have even without a conflict.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,22 +10,22 @@ use super::admission::{self, Admission};
 use super::{Cause, FrontKey, Reach};
 use crate::state::State;
 
-/// More addresses times ports than any user needs. Anything beyond is refused.
+/// The limit on IPs times ports for one Service, above any realistic need. Further frontends are refused.
 pub(super) const MAX_FRONTS_PER_SERVICE: usize = 10_000;
 
-/// A front that a Service wants.
+/// A frontend (IP, port and protocol) that a Service requests.
 #[derive(Debug, Clone)]
 pub(super) struct FrontRequest {
     pub(super) key: FrontKey,
     pub(super) reach: Reach,
     /// The address must be made local on this node.
     pub(super) bind: bool,
-    /// Why it cannot be had, independent of other Services.
+    /// Why the frontend is refused, regardless of other Services' claims.
     pub(super) refused: Option<Cause>,
 }
 
-/// What a Service wants for each of its ports, the strongest kind first. No key appears twice among the requests that are not
-/// refused: the first port has it.
+/// The frontends that a Service requests for each of its ports, in order of precedence. If two ports request the same frontend, the first
+/// gets it, so the requests that are not refused have no duplicates.
 pub(super) fn requests(state: &State, service: &Service) -> Vec<Vec<FrontRequest>> {
     if !service.is_proxied() {
         return Vec::new();
@@ -127,7 +127,7 @@ impl Wanted<'_> {
         }
         self.count += 1;
         if self.count > MAX_FRONTS_PER_SERVICE {
-            // One more shows that there were too many.
+            // Keep one refused frontend beyond the limit, so that the overflow is reported.
             if self.count > MAX_FRONTS_PER_SERVICE + 1 {
                 return;
             }

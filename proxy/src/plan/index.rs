@@ -1,5 +1,5 @@
-//! The plans of Services. A plan follows from the state, so it is made when it is needed and not kept. What is kept are the claims to
-//! addresses and ports.
+//! Builds Service plans on demand. A plan is derived from the state, so it is not stored. Only the Services' claims to IPs and ports are
+//! stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::state::{Dirty, State};
 /// Services and their new plans. A deleted Service has none.
 pub type Planned = BTreeMap<ObjectKey, Option<Arc<ServicePlan>>>;
 
-/// What a pass hands to a datapath.
+/// The changes that one planning pass hands to a datapath.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Update {
     /// The Services that were planned again.
     pub services: Planned,
-    /// The ranges of each of [`Family::ALL`], if they or the configuration may have changed.
+    /// The pod and Service CIDRs for each of [`Family::ALL`], if the CIDRs or the configuration may have changed.
     pub ranges: Option<[FamilyRanges; 2]>,
 }
 
@@ -34,7 +34,7 @@ impl Update {
     }
 }
 
-/// Plans Services.
+/// Builds Service plans, and tracks which Service owns each IP and port.
 #[derive(Debug, Clone, Default)]
 pub struct Plans {
     claims: Claims,
@@ -45,7 +45,7 @@ impl Plans {
         self.claims.holder(key)
     }
 
-    /// Takes in what all Services claim, so that they can be planned one after the other: no key goes to the wrong one for a moment.
+    /// Records all Services' claims up front, so that planning them one by one never briefly gives a frontend to the wrong Service.
     pub fn claim(&mut self, state: &State) {
         let mut affected = BTreeSet::new();
         for key in state.everything().services {
@@ -56,7 +56,7 @@ impl Plans {
         }
     }
 
-    /// Takes in changes of these Services. Returns their plans, and those of the Services that win or lose a key as a result.
+    /// Updates the claims of the `dirty` Services. Returns new plans for them and for Services that win or lose a frontend as a result.
     pub fn update(&mut self, state: &State, dirty: &BTreeSet<ObjectKey>) -> Planned {
         let mut affected = dirty.clone();
         let mut known: BTreeMap<&ObjectKey, Vec<Vec<FrontRequest>>> = BTreeMap::new();
@@ -76,7 +76,7 @@ impl Plans {
         planned.collect()
     }
 
-    /// The same with the ranges, if they are dirty.
+    /// Like `update`, but also recomputes the pod and Service CIDRs if the global state has changed.
     pub fn take_in(&mut self, state: &State, config: &Config, dirty: &Dirty) -> Update {
         let all_ranges = || Family::ALL.map(|family| ranges(state, config, family));
         Update {
@@ -85,7 +85,7 @@ impl Plans {
         }
     }
 
-    /// The plan of a Service.
+    /// Builds a Service's plan. `None` if the Service does not exist.
     pub fn plan(&self, state: &State, key: &ObjectKey) -> Option<Arc<ServicePlan>> {
         let service = state.service(key)?;
         Some(self.of(state, service, &requests(state, service)))

@@ -1,8 +1,8 @@
-//! What this node does for each Service, decided in one place: the addresses on which it is served, the endpoints with their
-//! weights and forwarding methods, whose connections are masqueraded, which clients may connect, and why something is refused.
+//! Decides in one place how this node proxies each Service: the frontends (IP, port and protocol), the endpoints with their
+//! weights and forwarding methods, whose connections are masqueraded, which clients may connect, and why a frontend is refused.
 //!
 //! A plan is a value that is independent of the kernel. A [`crate::datapath::Datapath`] programs it, and the status of the proxy
-//! is made from it too.
+//! is derived from the plan too.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -34,27 +34,27 @@ mod tests;
 pub use index::{Planned, Plans, Update};
 pub use refusal::Cause;
 
-/// Address, port and protocol that clients connect to.
+/// A frontend: the IP, port and protocol that clients connect to.
 pub type FrontKey = (IpAddr, u16, Protocol);
 
 /// UDP flows to this port carry no session, so they leave a Suspect endpoint at once.
 pub(crate) const DNS: (u16, Protocol) = (53, Protocol::Udp);
 
-/// The kind of address. If several Services want the same key, the kind listed first here wins.
+/// The address type of a frontend. If several Services claim the same frontend, the type listed first wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// Within the cluster.
+    /// A ClusterIP, for clients inside the cluster.
     ClusterIp,
-    /// An address of a load balancer. Source ranges apply only to this kind.
+    /// A load-balancer IP. `loadBalancerSourceRanges` applies only to this type.
     LoadBalancer,
-    /// A port of a node's own address.
+    /// A NodePort on one of the node's own IPs.
     NodePort,
-    /// An external address that the user routes to the nodes.
+    /// An IP from `spec.externalIPs`, which the user routes to the nodes.
     External,
 }
 
 impl Reach {
-    /// The policy that applies to it.
+    /// The Service's internal traffic policy for a ClusterIP, and its external traffic policy otherwise.
     pub fn policy(self, service: &Service) -> TrafficPolicy {
         match self {
             Self::ClusterIp => service.internal_policy,
@@ -62,7 +62,7 @@ impl Reach {
         }
     }
 
-    /// Whether this node and its pods reach all endpoints there, while clients from outside reach only those on this node.
+    /// Whether this node and its pods reach all endpoints through this address type, while external clients reach only local endpoints.
     fn short_cuts(self, service: &Service) -> bool {
         self != Self::ClusterIp && service.external_policy == TrafficPolicy::Local
     }
@@ -79,25 +79,25 @@ impl fmt::Display for Reach {
     }
 }
 
-/// The plan for one Service.
+/// The frontends and endpoints that this node programs for one Service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServicePlan {
-    /// Its ports that are wanted on some address, in order.
+    /// The Service's ports that have at least one frontend, in spec order.
     pub ports: Vec<PortPlan>,
-    /// Its endpoints. Ports with the same endpoints share a set.
+    /// The Service's endpoint sets. Ports with the same endpoints share a set.
     pub backends: Vec<Vec<Backend>>,
     /// How many seconds after its last connection a client stays with the same endpoint.
     pub affinity: Option<u32>,
-    /// How its new connections are distributed. `None`: as the configuration says.
+    /// The Service's load-balancing algorithm. `None` selects the configured default.
     pub scheduler: Option<Scheduler>,
-    /// Set if the Service has more endpoints than this node can program: how many of each set are used.
+    /// The number of endpoints used from each set, if the Service has more endpoints than this node can program.
     pub limited_to: Option<usize>,
-    /// Its served fronts with direct forwarding.
+    /// The served frontends that use direct forwarding (DSR).
     pub direct: Vec<(FrontKey, Arc<direct::Direct>)>,
 }
 
 impl ServicePlan {
-    /// Whether clients from inside, and those from outside, are kept from its endpoints because all are on other nodes.
+    /// Whether `[internal, external]` traffic is dropped because the policy is `Local` and all endpoints are on other nodes.
     pub fn lacks_local(&self) -> [bool; 2] {
         let fronts = self.ports.iter().flat_map(|p| &p.fronts);
         let dropped = fronts.filter(|f| f.served().is_some_and(|s| s.clients == Clients::Dropped));
@@ -120,20 +120,20 @@ impl ServicePlan {
 /// The plan for one port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortPlan {
-    /// Name; empty if it has none.
+    /// The port's name; empty for an unnamed port.
     pub name: SmolStr,
     /// Port of the Service.
     pub port: u16,
     /// Protocol.
     pub protocol: Protocol,
-    /// The addresses on which it is wanted, served or not.
+    /// The port's frontends, both served and refused.
     pub fronts: Vec<Front>,
-    /// Its endpoints in the families in which it is served.
+    /// The port's endpoints, for each IP family in which the port is served.
     pub targets: Vec<Targets>,
 }
 
 impl PortPlan {
-    /// The fronts that this node serves.
+    /// The port's frontends that this node serves.
     pub fn served(&self) -> impl Iterator<Item = (&Front, &Served)> {
         self.fronts.iter().filter_map(|f| Some((f, f.served()?)))
     }
@@ -142,45 +142,45 @@ impl PortPlan {
 /// The endpoints of a port in one family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Targets {
-    /// Family.
+    /// The endpoints' IP family.
     pub family: Family,
     /// The index in [`ServicePlan::backends`].
     pub set: usize,
-    /// The numbers of their ports.
+    /// The endpoints' target port numbers.
     pub numbers: Numbers,
 }
 
-/// An endpoint, for all ports that it serves.
+/// A Service endpoint, shared by all Service ports that it serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backend {
-    /// Its address. [`Numbers::resolve`] gives the port that belongs to it.
+    /// The endpoint's address. [`Numbers::resolve`] supplies the target port.
     pub addr: SocketAddr,
-    /// Name of its node.
+    /// The name of the endpoint's node.
     pub node: Option<SmolStr>,
-    /// Its location relative to this node.
+    /// The endpoint's location relative to this node.
     pub place: Place,
-    /// How packets reach it.
+    /// How packets are forwarded to the endpoint.
     pub way: Way,
-    /// It counts as ready.
+    /// Whether the endpoint counts as ready.
     pub ready: bool,
-    /// Its Pod is being deleted.
+    /// Whether the endpoint's pod is being deleted.
     pub terminating: bool,
     /// The endpoint is not ready on a Down node, or terminates on a NotReady Node. Its connections end as if it had left the Service.
     pub lost: bool,
-    /// Its node is Suspect or Down, and other endpoints take its share.
+    /// The endpoint's node is Suspect or Down, so other endpoints take its share of the traffic.
     pub left_out: bool,
-    /// It still serves, so its flows of UDP and SCTP go on, whether or not it gets new ones.
+    /// The endpoint is still serving, so its existing UDP and SCTP flows survive, whether or not it gets new flows.
     pub keeps_flows: bool,
-    /// How many seconds its Pod has to terminate, if that is known and not the default.
+    /// The pod's termination grace period in seconds, if known and not the default.
     pub grace: Option<NonZeroU16>,
-    /// Its role under traffic policy Cluster.
+    /// The endpoint's weight with the `Cluster` traffic policy, and the reason for that weight.
     pub cluster: Role,
-    /// Its role under traffic policy Local.
+    /// The endpoint's weight with the `Local` traffic policy, and the reason for that weight.
     pub local: Role,
 }
 
 impl Backend {
-    /// Its role under a policy.
+    /// The endpoint's weight with the given traffic policy, and the reason for that weight.
     pub fn role(&self, policy: TrafficPolicy) -> Role {
         match policy {
             TrafficPolicy::Cluster => self.cluster,
@@ -213,27 +213,27 @@ impl Backend {
 /// The location of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// On another node, or unknown.
+    /// The endpoint is on another node, or its node is unknown.
     Elsewhere,
-    /// A pod of this node with its own address, so it may be its own client.
+    /// A local pod with its own IP, which may connect to itself through the Service (hairpin).
     Here,
-    /// It uses the address of this node.
+    /// The endpoint uses this node's IP, as a host-network pod does.
     Host,
 }
 
 /// How packets reach an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// This node translates destination and port, and the replies return through it.
+    /// This node DNATs the destination IP and port, and replies return through this node.
     Translate,
 }
 
-/// The role of an endpoint.
+/// An endpoint's weight for one traffic policy, and the reason for that weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Role {
-    /// Its share of the new connections. 0: no new ones, but existing ones continue. `None`: it is not used.
+    /// The endpoint's share of new connections. With 0, only existing connections continue. `None` if the endpoint is not used.
     pub weight: Option<u32>,
-    /// The reason.
+    /// Why the endpoint is used, drained or excluded.
     pub reason: Reason,
 }
 
@@ -244,32 +244,32 @@ impl Role {
     }
 }
 
-/// An address and port on which a Service port is wanted.
+/// A frontend: an IP and port on which a Service port is exposed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Front {
-    /// Address.
+    /// The IP that clients connect to.
     pub addr: IpAddr,
     /// Port that clients connect to.
     pub port: u16,
-    /// Kind of address.
+    /// The address type: ClusterIP, load-balancer IP, NodePort or external IP.
     pub reach: Reach,
-    /// The traffic policy that applies there.
+    /// The traffic policy that applies to this frontend.
     pub policy: TrafficPolicy,
-    /// Whether and how it is served.
+    /// Whether and how this node serves the frontend.
     pub standing: Standing,
 }
 
-/// Whether and how a front is served.
+/// Whether and how this node serves a frontend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// This node serves it.
+    /// This node serves the frontend.
     Served(Served),
-    /// This node does not serve it.
+    /// This node refuses to serve the frontend.
     Refused(Cause),
 }
 
 impl Front {
-    /// How it is served; `None` if it is refused.
+    /// The frontend's forwarding settings; `None` if the frontend is refused.
     pub fn served(&self) -> Option<&Served> {
         match &self.standing {
             Standing::Served(served) => Some(served),
@@ -278,34 +278,34 @@ impl Front {
     }
 }
 
-/// How a front is served.
+/// The forwarding settings of a frontend that this node serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Served {
-    /// Whether the address must be made local on this node. If not, it is the node's own and stays where it is.
+    /// Whether the frontend's IP must be made local on this node. False for the node's own IPs, which stay on their interfaces.
     pub bind: bool,
-    /// What happens to new connections from outside the node.
+    /// Whether new connections from outside the node are forwarded, dropped or rejected.
     pub clients: Clients,
-    /// Whether connections from this node and its pods reach all endpoints, no matter what happens to those from outside.
+    /// Whether connections from this node and its pods reach all endpoints, regardless of how external connections are handled.
     pub inside_reaches_all: bool,
-    /// Whose connections get an address of this node as their source.
+    /// Selects the connections that are SNATed to this node's IP.
     pub masquerade: Masquerade,
-    /// The only sources that may connect, without overlaps. `None`: all.
+    /// The source CIDRs that may connect, without overlaps. `None` allows all sources.
     pub sources: Option<Arc<[IpNet]>>,
 }
 
-/// What happens to new connections.
+/// How a frontend handles new connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clients {
-    /// They reach the endpoints that the front's policy allows.
+    /// Connections reach the endpoints that the frontend's traffic policy allows.
     Served,
-    /// Only other nodes have endpoints, so they are dropped.
+    /// Connections are dropped, because only other nodes have endpoints.
     Dropped,
-    /// No node has an endpoint, so they are refused.
+    /// Connections are rejected, because no node has an endpoint.
     Rejected,
 }
 
 impl Clients {
-    /// Why they are not served.
+    /// Why connections are dropped or rejected. `None` if they are served.
     pub fn reason(self) -> Option<Reason> {
         match self {
             Self::Served => None,
@@ -315,16 +315,16 @@ impl Clients {
     }
 }
 
-/// Whose connections are masqueraded. A pod that reaches itself through a Service always is.
+/// Selects the connections to masquerade (SNAT). Hairpin connections, from a pod to itself through a Service, are always masqueraded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Masquerade {
-    /// Everybody's.
+    /// Masquerade all connections.
     Everybody,
-    /// Those of sources outside of the pods' ranges.
+    /// Masquerade connections from outside the pod CIDRs.
     Outsiders,
-    /// Those of this node itself: clients keep their address.
+    /// Masquerade only this node's own connections, which preserves the client source IP.
     Node,
-    /// Those of this node itself, and those of pods of other nodes to endpoints of other nodes. Such an endpoint would answer the
-    /// pod directly, past this node, and a pod may be its own endpoint.
+    /// Masquerade this node's own connections, and connections from remote pods to remote endpoints. A remote endpoint would otherwise
+    /// reply directly to the pod, bypassing this node, and a pod may be its own endpoint.
     NodeAndFar,
 }

@@ -1,4 +1,4 @@
-//! Ranges that belong to no Service: which sources are pods, and which addresses are ClusterIPs.
+//! The pod CIDRs and Service CIDRs, which apply to all Services.
 
 use std::net::IpAddr;
 
@@ -10,16 +10,16 @@ use crate::config::Config;
 use crate::state::State;
 use crate::surroundings::{Bridge, Link};
 
-/// The ranges of one family, without overlaps.
+/// The CIDRs and interfaces that classify the traffic of one IP family. No list has overlapping CIDRs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FamilyRanges {
-    /// The range of the ClusterIPs. Connections to addresses in it that no Service has are refused.
+    /// The Service CIDRs. Connections to unallocated IPs in these ranges are rejected.
     pub services: Vec<IpNet>,
-    /// Sources that reach all endpoints as this node's own pods do: those pods, or all pods of the cluster.
+    /// The source CIDRs that are treated as local pods and reach all endpoints: this node's pod CIDRs, or the whole cluster's.
     pub pods: Vec<IpNet>,
-    /// Sources among them that may be pods of this node.
+    /// The CIDRs within `pods` that may contain this node's pods.
     pub node: Vec<IpNet>,
-    /// Sources that are pods anywhere in the cluster.
+    /// The source CIDRs that count as pods anywhere in the cluster.
     pub cluster: Vec<IpNet>,
     /// Interfaces through which the traffic of this node's pods arrives, if it is recognised by its interface.
     pub interfaces: Option<Interfaces>,
@@ -31,12 +31,12 @@ pub struct FamilyRanges {
     pub bridges: Vec<(InterfaceName, Vec<[u8; 6]>)>,
 }
 
-/// Interfaces, by their names.
+/// Matches interfaces by name or by name prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interfaces {
-    /// The one of this name.
+    /// The interface with exactly this name.
     Named(InterfaceName),
-    /// All whose names begin like this.
+    /// All interfaces with this name prefix.
     Beginning(InterfaceName),
 }
 
@@ -48,7 +48,7 @@ pub(super) fn is_lan(state: &State, bridge: &Bridge) -> bool {
         .any(|net| state.is_own_address(net.addr()))
 }
 
-/// The ranges of the pods that `--bridged-pods` is about: those of the Node, or else the subnets of the bridges that lead to no LAN.
+/// The pod CIDRs to which `--bridged-pods` applies: the Node's `podCIDRs`, or else the subnets of the bridges that are not on a LAN.
 pub(super) fn bridged_ranges(state: &State, family: Family) -> Vec<IpNet> {
     let own = state
         .own_node()
@@ -68,14 +68,14 @@ pub(super) fn bridged_ranges(state: &State, family: Family) -> Vec<IpNet> {
     }
 }
 
-/// The ranges of a family.
+/// Computes the pod and Service CIDRs of an IP family.
 ///
-/// `detectLocalMode` determines how pods are recognised. If it is by their interface, no range identifies pods. If it is by the
-/// ranges of this node, the sources in these ranges are its own pods, and all others are outsiders.
+/// `detectLocalMode` determines how pod traffic is recognised. In the interface modes, no CIDR identifies pods. With `NodeCIDR`, sources in
+/// this node's `podCIDRs` are local pods, and all other sources are external.
 ///
-/// Otherwise, and if the Node has no range, the configured cluster ranges define which sources are pods, as in kube-proxy's
-/// detector of that name. Without them no connection to a ClusterIP is masqueraded, as with its no-op detector: the ranges of a Node
-/// are no proof of where pods are, because a plugin may take their addresses from elsewhere. A source in them still reaches all endpoints.
+/// With `ClusterCIDR`, or if the Node has no `podCIDRs`, `clusterCIDR` identifies pods, as in kube-proxy. Without `clusterCIDR`, no
+/// connection to a ClusterIP is masqueraded, as with kube-proxy's no-op detector, because a CNI plugin may allocate pod IPs outside the
+/// Node's `podCIDRs`. A source inside `podCIDRs` still reaches all endpoints.
 pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
     let configured = merged(state.proxy().cluster_cidrs.iter().copied(), family);
     let own_node = state.own_node().into_iter();
@@ -123,14 +123,14 @@ pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
     }
 }
 
-/// Whether the plugin takes the addresses of pods from these ranges of the Node. Then their gateway has one of them too.
+/// Whether the CNI plugin allocates pod IPs from `ranges`. If so, a local interface has the pods' gateway IP in one of the ranges.
 fn is_used(state: &State, ranges: &[IpNet]) -> bool {
     let links = state.links().filter(|(_, link)| !link.tunnel);
     let mut addresses = links.flat_map(|(_, link)| &link.addresses);
     addresses.any(|address| ranges.iter().any(|range| range.contains(address)))
 }
 
-/// Interfaces with an address of this node, unless pods are on the same network, and tunnels.
+/// The interfaces that receive traffic from other nodes: tunnels, and interfaces with a node IP but no IP in a pod CIDR.
 fn far(state: &State) -> Vec<InterfaceName> {
     let nodes = state.nodes().flat_map(|n| &n.pod_cidrs);
     let pods: Vec<&IpNet> = state.proxy().cluster_cidrs.iter().chain(nodes).collect();

@@ -1,5 +1,5 @@
-//! Why a front is refused: as a value, as a reason word, and as a problem that names object and field and says what follows and
-//! what to do.
+//! The reasons for refusing a frontend, and their conversion to a status reason and to a problem that names the object, the field, the
+//! consequence and the fix.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,30 +16,30 @@ use ferrolb_api::view::{Protocol, Service};
 use super::fronts::MAX_FRONTS_PER_SERVICE;
 use super::{Front, PortPlan, Reach, ServicePlan, Standing};
 
-/// The most problems shown for one Service. The last one gives the number of the remaining ones.
+/// The maximum number of refusals shown for one Service. One further problem counts the omitted refusals.
 const MAX_PROBLEMS_SHOWN: usize = 8;
 
-/// Why a front is refused.
+/// Why this node refuses to serve a frontend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
-    /// Another Service has the key.
+    /// Another Service owns the same IP, port and protocol.
     Clash {
-        /// The other Service.
+        /// The Service that owns the frontend.
         holder: ObjectKey,
-        /// The kind of address that it is for the holder.
+        /// The address type for which `holder` uses the frontend.
         reach: Reach,
     },
     /// The address has another owner.
     Owned(Owner),
     /// The host itself listens on this port.
     Listener,
-    /// The host itself connects from these ports, and this is one of them.
+    /// The port is in this ephemeral port range, which the host uses for its outgoing connections.
     Sources(RangeInclusive<u16>),
     /// The addresses, neighbours and sockets of this node could not be read yet.
     Unchecked,
-    /// External addresses are switched off.
+    /// External IPs are disabled (`--external-ips=off`).
     Off,
-    /// External addresses must be in a pool, and this one is not.
+    /// The external IP is outside all address pools, which `--external-ips=pools` forbids.
     OutsidePools,
     /// The Service wants more addresses and ports than a node serves for one Service.
     TooMany,
@@ -47,7 +47,7 @@ pub enum Cause {
     NoIpv6(Arc<str>),
 }
 
-/// A refused front, for messages.
+/// A refused frontend, with the context needed to report it.
 struct Refusal<'a> {
     service: &'a Service,
     port: &'a PortPlan,
@@ -56,7 +56,7 @@ struct Refusal<'a> {
 }
 
 impl Cause {
-    /// The cause as a reason word.
+    /// The machine-readable reason that the status shows for this refusal.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Clash { .. } => Reason::PortClash,
@@ -71,7 +71,7 @@ impl Cause {
         }
     }
 
-    /// What is wrong, what follows, and what to do about it.
+    /// Describes the refusal, its consequence and the fix.
     fn message(&self, addr: IpAddr, port: u16, protocol: Protocol, reach: Reach) -> String {
         match self {
             Self::Clash {
@@ -133,7 +133,7 @@ impl Cause {
 }
 
 impl Refusal<'_> {
-    /// The field that requests what is refused.
+    /// The path of the Service field that requests the refused frontend.
     fn field(&self) -> String {
         let position = |found: Option<usize>| found.unwrap_or_default();
         let ports = &self.service.ports;
@@ -169,7 +169,7 @@ fn about(service: &Service, text: String) -> Problem {
     Problem::new(subject, problem::Cause::reported(kinds::TOO_MANY, text))
 }
 
-/// The problems with the addresses that a Service requests. A problem of a whole address is reported once, not for each port.
+/// Reports a Service's refused frontends and exceeded limits. A problem that affects a whole IP is reported once, not for each port.
 pub fn problems(service: &Service, plan: &ServicePlan) -> Vec<Problem> {
     let mut found: BTreeMap<(String, String), Problem> = BTreeMap::new();
     for port in &plan.ports {

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::state::State;
 
-/// Plans one Service. `holder` returns the Service that has a key which several want.
+/// Plans one Service. `holder` returns the winning Service for a frontend that several Services claim.
 pub(super) fn plan<'h>(
     state: &State,
     service: &Service,
@@ -30,7 +30,7 @@ pub(super) fn plan<'h>(
     let node = state.own_name();
     let zone = state.own_node().and_then(|n| n.zone.as_deref());
     let slices = state.endpoints().of(&service.key);
-    // A target of direct forwarding needs the endpoints that Local would choose.
+    // A direct forwarding target needs the endpoints that `externalTrafficPolicy: Local` would select.
     let is_direct = requests
         .iter()
         .flatten()
@@ -45,7 +45,7 @@ pub(super) fn plan<'h>(
     let choose = |family| {
         let mut choices = Choices::new(slices.clone(), chooser, family, node, zone);
         let mut with_suspects = None;
-        // Down comes first, so that Suspect endpoints are preferred if no endpoint is Up.
+        // Exclude Down endpoints first, so that Suspect endpoints are preferred if no endpoint is Up.
         for failure in [PeerState::Down, PeerState::Suspect] {
             if !endpoints().any(|e| state.liveness(e) == failure) {
                 continue;
@@ -94,11 +94,11 @@ pub(super) fn plan<'h>(
     out
 }
 
-/// What the ports of a Service share in one family.
+/// The endpoint selections and source ranges that a Service's ports share in one IP family.
 struct FamilyPlan<'a> {
     family: Family,
     choices: Choices<'a>,
-    /// The choices for clients that already have an affinity, if an endpoint is Suspect.
+    /// The endpoint selections for clients with an existing session affinity. Set only if an endpoint is Suspect.
     with_suspects: Option<Choices<'a>>,
     sources: Option<Arc<[IpNet]>>,
 }
@@ -107,9 +107,9 @@ struct Planner<'a, 'o> {
     state: &'a State,
     service: &'a Service,
     families: Vec<FamilyPlan<'a>>,
-    /// Sets of the plan by family and choice. A set that no served port uses is not created.
+    /// Indices into `ServicePlan::backends`, by IP family and endpoint selection. A set is created only if a served port uses it.
     sets: BTreeMap<(Family, usize), usize>,
-    /// The same for the nodes of direct forwarding.
+    /// The direct forwarding plans, by IP family and endpoint selection.
     direct: BTreeMap<(Family, usize), Arc<Direct>>,
     out: &'o mut ServicePlan,
 }
@@ -239,14 +239,14 @@ impl Planner<'_, '_> {
     }
 }
 
-/// The source ranges of a family. Ranges of the other family do not affect it. No ranges of its own family means no limit, as in
-/// kube-proxy.
+/// The Service's `loadBalancerSourceRanges` in one IP family. As in kube-proxy, a family without ranges is unrestricted (`None`), even if
+/// the other family has ranges.
 fn sources(service: &Service, family: Family) -> Option<Arc<[IpNet]>> {
     let ranges = merged(service.source_ranges.iter().copied(), family);
     (!ranges.is_empty()).then(|| ranges.into())
 }
 
-/// Limits endpoints times fronts.
+/// Disables endpoints if the plan's endpoints times frontends exceed `MAX_REAL_SERVERS_PER_SERVICE`.
 fn limit(plan: &mut ServicePlan, node: &str) {
     let mut fronts = vec![0_usize; plan.backends.len()];
     for port in &plan.ports {

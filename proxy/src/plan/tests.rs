@@ -23,7 +23,6 @@ fn refusals(harness: &Harness, name: &str) -> Vec<(String, Reason)> {
         .collect()
 }
 
-/// The problems of a Service.
 fn problems(harness: &Harness, name: &str) -> Vec<Problem> {
     let key = ObjectKey::new("default", name);
     harness.status(&key).unwrap().problems

@@ -21,10 +21,10 @@ const RULE_HANDLE: u16 = 3;
 /// `NFTA_EXPR_DATA`, `NFTA_IMMEDIATE_DATA`, `NFTA_DATA_VERDICT`: nested in each other, down to `NFTA_VERDICT_CHAIN`.
 const TO_VERDICT: [u16; 3] = [2, 2, 2];
 
-/// A chain in the kernel, and whether packets enter it by themselves.
+/// A chain in the kernel, and whether it is a base chain.
 pub(super) type Chain = (Place, bool);
 
-/// A rule that leads to a chain of kube-proxy.
+/// A rule that jumps to one of kube-proxy's chains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Jump {
     pub(super) from: Place,
@@ -39,7 +39,7 @@ fn table_of(place: &Place) -> TableRef<'_> {
     }
 }
 
-/// Reads chains, and rules if there are chains of kube-proxy that were not there `before`.
+/// Finds kube-proxy's leftovers in nf_tables. Dumps rules only if kube-proxy has chains and the chain list differs from `before`.
 pub(super) async fn find<S: Socket>(
     channel: &mut Channel<S>,
     before: &mut Option<(Vec<Chain>, Leftovers)>,
@@ -72,7 +72,7 @@ pub(super) async fn find<S: Socket>(
     Ok(found)
 }
 
-/// The handles of the rules that masquerade: they are few, and every mode writes them anew when it starts.
+/// The handles of kube-proxy's masquerade rules. These rules are few, and every mode rewrites them at startup.
 pub(super) async fn rewritten<S: Socket>(
     channel: &mut Channel<S>,
     found: &Leftovers,
@@ -96,7 +96,7 @@ pub(super) async fn rewritten<S: Socket>(
     Ok(rules)
 }
 
-/// The family, if iptables has tables in it.
+/// The netfilter family of a message, if it is one that iptables uses (IPv4 or IPv6).
 fn family(payload: &[u8]) -> Option<u8> {
     let families = [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6];
     let family = payload.first().copied()?;
@@ -145,7 +145,7 @@ fn target(expression: &[u8]) -> Option<&str> {
     verdict.be32(VERDICT_CODE).and(verdict.text(VERDICT_CHAIN))
 }
 
-/// Decides what is left over. A chain that somebody else's chain uses stays, and so do the chains that it uses itself.
+/// Classifies kube-proxy's chains as removable or shared. A chain is shared if another program's chain uses it, directly or indirectly.
 pub(super) fn sorted(chains: &[Chain], jumps: &[Jump]) -> Leftovers {
     let is_ours = |place: &Place| names::is_chain(&place.chain);
     let base: BTreeSet<&Place> = chains.iter().filter(|c| c.1).map(|c| &c.0).collect();
@@ -158,7 +158,7 @@ pub(super) fn sorted(chains: &[Chain], jumps: &[Jump]) -> Leftovers {
         .filter(|jump| !is_ours(&jump.from) && !base.contains(&jump.from))
         .map(target)
         .collect();
-    // What one chain marks, the other one masquerades.
+    // `KUBE-POSTROUTING` masquerades the packets that `KUBE-MARK-MASQ` marks, so both must stay.
     let marks = shared.iter().filter(|place| place.chain == names::MARK);
     let masquerades: Vec<Place> = marks
         .map(|place| Place {

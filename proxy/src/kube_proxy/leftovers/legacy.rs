@@ -23,7 +23,7 @@ fn place(table: &Table, chain: &Chain) -> Place {
     }
 }
 
-/// Adds them to what was found.
+/// Adds kube-proxy's `iptables-legacy` chains to `found`.
 pub(super) fn find(found: &mut Leftovers) -> Result<(), KernelError> {
     for table in legacy::tables() {
         let table = table?;
@@ -43,7 +43,7 @@ pub(super) fn find(found: &mut Leftovers) -> Result<(), KernelError> {
     Ok(())
 }
 
-/// Removes those that were found.
+/// Removes the `iptables-legacy` chains listed in `found`.
 pub(super) fn remove(found: &Leftovers) -> Result<(), KernelError> {
     let chains: BTreeSet<&Place> = found.chains.iter().filter(|place| place.legacy).collect();
     match chains.is_empty() {

@@ -18,7 +18,7 @@ const CHAINS: [&str; 13] = [
     "KUBE-SOURCE-RANGES-FIREWALL",
 ];
 
-/// Each is followed by a hash.
+/// The name prefixes of per-Service and per-endpoint chains. A hash follows each prefix.
 const CHAINS_OF_SERVICES: [&str; 6] = [
     "KUBE-EXT-",
     "KUBE-FW-",
@@ -28,7 +28,7 @@ const CHAINS_OF_SERVICES: [&str; 6] = [
     "KUBE-XLB-",
 ];
 
-/// Those for IPv6 have `6-` behind the first dash.
+/// The names of kube-proxy's IPv4 IP sets. The IPv6 names begin with `KUBE-6-`.
 const SETS: [&str; 17] = [
     "KUBE-CLUSTER-IP",
     "KUBE-EXTERNAL-IP",
@@ -49,24 +49,24 @@ const SETS: [&str; 17] = [
     "KUBE-NODE-PORT-UDP",
 ];
 
-/// Marks packets, and masquerades those that are marked.
+/// kube-proxy's chain that marks packets for SNAT. The `MASQUERADE` chain then translates the marked packets.
 pub(super) const MARK: &str = "KUBE-MARK-MASQ";
 pub(super) const MASQUERADE: &str = "KUBE-POSTROUTING";
 
-/// A chain that only the ipvs mode has.
+/// A chain that only kube-proxy's ipvs mode has.
 pub(super) const OF_IPVS_MODE: &str = "KUBE-LOAD-BALANCER";
 
-/// The table of the nftables mode, once for each family.
+/// The table that kube-proxy's nftables mode creates in each IP family.
 pub(super) const TABLE: &str = "kube-proxy";
 
-/// A short chain of that table, which is written at every start.
+/// A short chain in kube-proxy's nftables table, which kube-proxy rewrites at every start.
 pub(super) const MASQUERADE_IN_TABLE: &str = "masquerading";
 
 pub(super) fn is_chain(name: &str) -> bool {
     CHAINS.contains(&name) || prefix_for_services(name).is_some()
 }
 
-/// How the name of a chain of a single Service or endpoint begins.
+/// The prefix of `name`, if it names a per-Service or per-endpoint chain.
 pub(super) fn prefix_for_services(name: &str) -> Option<&'static str> {
     let mut prefixes = CHAINS_OF_SERVICES.into_iter();
     prefixes.find(|prefix| name.starts_with(prefix))
@@ -85,7 +85,7 @@ pub(super) fn is_set(name: &str) -> bool {
     SETS.contains(&name) || SETS.iter().any(for_ipv6)
 }
 
-/// The sets that `KUBE-POSTROUTING` uses.
+/// Whether `KUBE-POSTROUTING` uses this IP set.
 pub(super) fn is_set_of_masquerading(name: &str) -> bool {
     matches!(name, "KUBE-LOOP-BACK" | "KUBE-6-LOOP-BACK")
 }
@@ -102,7 +102,7 @@ mod tests {
             ("KUBE-FIREWALL", false),
             ("KUBE-KUBELET-CANARY", false),
             ("KUBE-MARK-DROP", false),
-            // kube-router's.
+            // These chains belong to kube-router.
             ("KUBE-ROUTER-INPUT", false),
             ("KUBE-POD-FW-ERIFXISQEP7F7OF4", false),
             ("KUBE-NWPLCY-ERIFXISQEP7F7OF4", false),

@@ -15,7 +15,7 @@ use crate::linux::nft::decode::object;
 
 /// `NFNL_SUBSYS_IPSET`.
 const SUBSYSTEM: u8 = 6;
-/// `IPSET_PROTOCOL_MIN`: all kernels speak it.
+/// `IPSET_PROTOCOL_MIN`: the protocol version that all kernels support.
 const PROTOCOL: u8 = 6;
 /// `IPSET_CMD_*`.
 const DESTROY: u8 = 3;

@@ -8,10 +8,10 @@ use super::{Entry, lock};
 
 /// Entries pass between threads in batches of this size. A shorter batch ends the dump.
 const BATCH_ENTRIES: usize = 128;
-/// The leader waits for a follower that is so many batches behind, so memory does not grow with the table.
+/// The leader waits for a follower that is this many batches behind, so memory does not grow with the table.
 const MAX_QUEUED_BATCHES: usize = 2;
 
-/// The followers of the next dump, while its leader waits for them.
+/// The threads that will share the next conntrack dump. `Some` while the leading thread waits for followers.
 #[derive(Debug, Default)]
 pub(super) struct Dumps(Mutex<Option<Vec<SyncSender<Vec<Entry>>>>>);
 
@@ -29,7 +29,7 @@ pub(super) struct Leader {
 pub(super) struct Follower(Receiver<Vec<Entry>>);
 
 impl Dumps {
-    /// Follows a dump that is about to begin. Without one, accepts followers until `wait` returns.
+    /// Joins a dump that is about to begin. If there is none, leads a new dump and accepts followers until `wait` returns.
     pub(super) fn join(&self, wait: impl FnOnce()) -> Role {
         match &mut *lock(&self.0) {
             Some(followers) => {

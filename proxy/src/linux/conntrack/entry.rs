@@ -1,4 +1,4 @@
-//! A conntrack entry, as a listing and an event have it (`linux/netfilter/nfnetlink_conntrack.h`).
+//! Decodes conntrack entries from dumps and events (`linux/netfilter/nfnetlink_conntrack.h`).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -53,31 +53,31 @@ pub(super) const DST_NAT: u32 = 32;
 /// The IP, port and protocol to which a client sends.
 pub(crate) type Destination = (IpAddr, u16, Protocol);
 
-/// Where a conntrack entry leads.
+/// The addresses, NAT status and reply status of a conntrack entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
     /// The source of the first packet.
     pub client: SocketAddr,
-    /// Where the client sends.
+    /// The original destination, before any NAT.
     pub server: SocketAddr,
-    /// Where the answers come from.
+    /// The source of the replies, which is the destination after NAT.
     pub endpoint: SocketAddr,
     /// Whether netfilter's DNAT translates `server` to `endpoint`. If they differ without it, IPVS does.
     pub is_dnat: bool,
     /// Whether conntrack has seen a reply.
     pub is_answered: bool,
-    /// Whether a reset has ended it. Conntrack may still take a SYN from the same port for a part of it.
+    /// Whether a TCP reset has ended the connection. Conntrack may still match a new SYN from the same port to this entry.
     pub is_reset: bool,
 }
 
-/// How far a connection has come.
+/// The lifecycle state of a tracked connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The endpoint has not replied, or has refused the connection.
     Unanswered,
-    /// Conntrack has taken a TCP connection up in its middle, and nothing has come back.
+    /// Conntrack has picked up a TCP connection mid-stream, and has seen no reply.
     PickedUp,
-    /// The client has not reacted to the answer. Conntrack sees an answer before a firewall can drop it.
+    /// The client has not acknowledged the endpoint's reply. Conntrack sees a reply before a firewall can drop it.
     HalfOpen,
     /// The handshake is complete, or a UDP flow has had a reply.
     Open,
@@ -86,22 +86,22 @@ pub(crate) enum Phase {
     Ended,
 }
 
-/// A connection of TCP, UDP or SCTP.
+/// The conntrack entry of a TCP, UDP or SCTP connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) protocol: Protocol,
     pub(crate) flow: Flow,
     pub(crate) phase: Phase,
-    /// A hash that tells it from an earlier entry with the same addresses and ports.
+    /// Conntrack's ID: a hash that distinguishes this entry from an earlier one with the same tuple.
     pub(crate) id: u32,
-    /// In how many seconds it expires, rounded down.
+    /// The seconds until the entry expires, rounded down.
     pub(crate) expires: u32,
-    /// Its packets and bytes, which are zero without `nf_conntrack_acct`.
+    /// The connection's packet and byte counters, which are zero without `nf_conntrack_acct`.
     pub(crate) traffic: Traffic,
     pub(super) zone: u16,
 }
 
-/// What the kernel needs to find an entry.
+/// The original tuple and ID by which the kernel looks up a conntrack entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(super) tuple: Tuple,
@@ -183,7 +183,7 @@ impl Entry {
     }
 }
 
-/// `tcp_state` is empty for another protocol, and in the events of Linux 5.10.
+/// Derives a connection's phase from its conntrack status. `tcp_state` is empty for UDP and SCTP, and in events from Linux 5.10.
 fn phase(protocol: Protocol, status: u32, tcp_state: &[u8]) -> Phase {
     match (status & SEEN_REPLY != 0, tcp_state) {
         (false, [ESTABLISHED..=TIME_WAIT]) => Phase::PickedUp,

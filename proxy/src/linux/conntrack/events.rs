@@ -1,4 +1,4 @@
-//! The kernel's reports of the entries that it destroys. All subscribers share one socket: whichever reads an event puts it into every
+//! Receives conntrack destroy events. All subscribers share one socket: whichever reads an event puts it into every
 //! subscriber's inbox, so a busy subscriber delays no other.
 
 use std::sync::{Arc, Mutex, Weak};
@@ -14,20 +14,20 @@ use crate::linux::netlink::{Subscription, refused};
 
 /// `NFNLGRP_CONNTRACK_DESTROY`.
 const GROUP: u32 = 3;
-/// How long events gather after the first. Waking up for each would cost a connection more than the event does.
+/// How long to batch destroy events after the first. A wakeup per event would cost more CPU than the event itself.
 const COLLECT_DELAY: Duration = Duration::from_millis(500);
-/// Room for about 50,000 events: the kernel removes expired entries in bursts. It takes memory only for those that wait.
+/// The socket buffer size, for about 50,000 events, because the kernel expires entries in bursts. Only queued events use memory.
 const BUFFER_BYTES: usize = 32 << 20;
-/// The most events that one call collects, so that a flood cannot occupy a processor.
+/// The most events that one call collects, so that a flood cannot monopolise a CPU.
 const MAX_COLLECTED_EVENTS: usize = 100_000;
-/// A subscriber empties its inbox after reading so many events from the socket.
+/// A subscriber empties its inbox after reading this many events from the socket.
 const BATCH_EVENTS: usize = 100;
-/// An inbox with so many events is emptied without [`COLLECT_DELAY`].
+/// An inbox with this many events is emptied without [`COLLECT_DELAY`].
 const URGENT_INBOX_EVENTS: usize = 1024;
 /// An inbox holds as many events as the kernel's queue.
 const MAX_INBOX_EVENTS: usize = 50_000;
 
-/// The subscription of one network namespace. It closes with its last subscriber, so that the kernel stops producing events.
+/// A network namespace's destroy event subscription. It closes with its last subscriber, so that the kernel stops producing events.
 #[derive(Debug, Default)]
 pub(super) struct Events(Mutex<Weak<Mutex<Source>>>);
 
@@ -41,7 +41,7 @@ struct Source {
 #[derive(Debug, Clone, Default)]
 struct Inbox(watch::Sender<Vec<Entry>>);
 
-/// One subscriber's events.
+/// One subscriber's queue of conntrack destroy events.
 #[derive(Debug)]
 pub(crate) struct DestroyEvents {
     source: Arc<Mutex<Source>>,
@@ -104,7 +104,7 @@ impl Source {
 }
 
 impl Inbox {
-    /// Returns false if the inbox is full.
+    /// Queues a destroy event. Returns false if the inbox is full.
     fn push(&self, entry: Entry) -> bool {
         let has_room = self.0.borrow().len() < MAX_INBOX_EVENTS;
         if has_room {

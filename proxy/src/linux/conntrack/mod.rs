@@ -33,7 +33,7 @@ pub(crate) use request::Filter;
 use service::Service;
 pub(crate) use worker::{MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock};
 
-/// How many requests are in memory at a time.
+/// The maximum number of conntrack deletion requests held in memory at a time.
 const MAX_PENDING_REQUESTS: usize = 1024;
 /// How long a shared dump waits for followers, for each entry in conntrack. Listing an entry takes about 3 µs.
 const JOIN_TIME_PER_ENTRY: Duration = Duration::from_nanos(100);
@@ -47,7 +47,7 @@ pub(crate) enum Dump {
     Shared,
 }
 
-/// Receives the measurements of [`Flows::end`]. `()` discards them.
+/// Receives the duration and the number of deleted entries from [`Flows::end`]. `()` discards them.
 pub(crate) trait DeletionObserver: std::fmt::Debug + Send + Sync {
     fn deleted(&self, _took: Duration, _entries: usize) {}
 }
@@ -60,7 +60,7 @@ impl DeletionObserver for () {}
 pub struct Flows {
     channel: Channel<NetlinkSocket>,
     service: Arc<Service>,
-    /// Whether the last deletion failed, so that a kernel without this interface is reported once.
+    /// Whether the last deletion failed, so that a kernel without ctnetlink is reported once.
     is_failing: bool,
     observer: Box<dyn DeletionObserver>,
 }
@@ -75,7 +75,7 @@ impl Flows {
         })
     }
 
-    /// Subscribes to the entries that the kernel destroys.
+    /// Subscribes to conntrack destroy events.
     pub(crate) fn destroy_events(&self) -> Result<DestroyEvents, KernelError> {
         self.service.events.subscribe()
     }

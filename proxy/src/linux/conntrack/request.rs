@@ -1,4 +1,4 @@
-//! The requests to conntrack.
+//! Builds ctnetlink requests.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -20,13 +20,13 @@ const DELETE: u8 = 2;
 /// `CTA_*`.
 pub(super) const FILTER: u16 = 25;
 const STATUS_MASK: u16 = 26;
-/// `CTA_FILTER_ORIG_FLAGS`, and what it can select by (`CTA_FILTER_F_*`).
+/// `CTA_FILTER_ORIG_FLAGS`, and the tuple fields that a dump can filter on (`CTA_FILTER_F_*`).
 pub(super) const ORIG_FLAGS: u16 = 1;
 pub(super) const BY_PROTOCOL: u32 = 1 << 3;
 pub(super) const BY_ADDRESS: u32 = 1 << 1;
 pub(super) const BY_PORT: u32 = 1 << 5;
 
-/// Which entries are wanted. The kernel leaves out as many others as it can: by their tuple since Linux 5.8, by their status since 5.15.
+/// Selects conntrack entries. The kernel filters as much as it can: by tuple since Linux 5.8, and by status since 5.15.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Filter<'a> {
     All,
@@ -36,7 +36,7 @@ pub(crate) enum Filter<'a> {
     Translated,
     /// TCP entries without a reply.
     UnansweredTcp,
-    /// Those to these addresses and ports.
+    /// Entries with this protocol and one of these original destinations.
     To(Protocol, &'a BTreeSet<SocketAddr>),
 }
 
@@ -91,8 +91,8 @@ fn list(
         by |= BY_PORT;
         transport.push(ProtoTuple::DestinationPort(first.port()));
     }
-    // Asked for an IPv6 address, many kernels list the connections to all others (`ctnetlink_filter_match_tuple`). The correction was
-    // added to stable releases, so a version does not tell.
+    // Many kernels invert an IPv6 address filter (`ctnetlink_filter_match_tuple`). The fix was backported to stable releases, so the kernel
+    // version does not show whether the filter works.
     if first.is_ipv4() && servers.all(|server| server.ip() == first.ip()) {
         by |= BY_ADDRESS;
         tuple.push(Part::Ip(vec![IPTuple::DestinationAddress(first.ip())]));
@@ -138,7 +138,7 @@ pub(super) fn about(
     message(Some(Family::of(entry.tuple.to.ip())), kind, attributes)
 }
 
-/// A message for one family, or for both.
+/// Builds a ctnetlink message for one IP family, or for both if `family` is `None`.
 fn message(family: Option<Family>, kind: u8, attributes: Vec<DefaultNla>) -> NetfilterMessage {
     let family = match family {
         Some(Family::V4) => NetfilterProtoFamily::IPv4,

@@ -8,7 +8,7 @@ use super::events::Events;
 use super::lock;
 use crate::linux::netlink::namespace;
 
-/// The services in use, by network namespace. Hand-back and the proxy start independently, and either may run alone.
+/// The shared conntrack state, by network namespace. Hand-back and the proxy start independently, and either may run alone.
 static SERVICES: Mutex<BTreeMap<u64, Weak<Service>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// The service of this thread's network namespace. If the namespace cannot be identified, the caller gets a private service.
+    /// The shared conntrack state of this thread's network namespace, or private state if the namespace cannot be identified.
     pub(super) fn get() -> Arc<Self> {
         let Some(namespace) = namespace() else {
             return Arc::default();

@@ -10,7 +10,7 @@ use crate::linux::Traffic;
 use crate::linux::netlink::{be32, nested};
 
 impl Entry {
-    /// A translated connection, which its client's port tells from others.
+    /// A translated test connection, identified by its client port.
     pub(crate) fn example(front: Destination, client: SocketAddr, phase: Phase) -> Self {
         Self {
             protocol: front.2,
@@ -31,7 +31,7 @@ impl Entry {
     }
 }
 
-/// So many different entries.
+/// Builds `count` distinct conntrack entries.
 pub(super) fn entries(count: usize) -> Vec<Entry> {
     let front = ([10, 96, 0, 1].into(), 80, Protocol::Tcp);
     let entry = |port| Entry::example(front, ([192, 0, 2, 9], port).into(), Phase::Open);

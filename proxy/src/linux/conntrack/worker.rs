@@ -9,15 +9,15 @@ use crate::linux::KernelError;
 use crate::linux::netlink::refused;
 use crate::linux::sysctl::of_conntrack;
 
-/// The pause after a listing is at least so many times as long as the listing took.
+/// The minimum pause after a conntrack dump, as a multiple of the dump's duration.
 pub(crate) const MIN_PAUSE_PER_LISTING_TIME: u32 = 20;
-/// Callers wait for a listing only up to this size of conntrack, at which it takes hardly longer than with an empty table.
+/// Callers wait for a dump only up to this conntrack table size, at which a dump takes hardly longer than with an empty table.
 const MAX_AWAITED_ENTRIES: u32 = 2000;
-/// How long a caller waits at most. Only a starved machine reaches this limit.
+/// The longest that a caller waits for the worker thread. Only a CPU-starved machine reaches this limit.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 const MAX_QUEUED_REQUESTS: usize = 16;
 
-/// Locks what a worker shares with the loop.
+/// Locks state that a worker shares with the proxy's loop, ignoring poisoning.
 pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -62,7 +62,7 @@ const FWD_MASQ: u32 = 0;
 const FWD_TUNNEL: u32 = 2;
 const FWD_ROUTE: u32 = 3;
 
-/// TCP, TCP after FIN, UDP: name in the record, and attribute.
+/// The IPVS timeouts for TCP, TCP after FIN, and UDP, each with its name in the state file and its netlink attribute.
 pub(super) const TIMEOUTS: [(&str, u16); 3] = [
     ("tcp", CMD_TIMEOUT_TCP),
     ("tcp_fin", CMD_TIMEOUT_TCP_FIN),
@@ -105,7 +105,7 @@ pub(super) fn about(id: VirtualServerId) -> Block {
     Block::of(|out| out.nest(CMD_SERVICE, |out| identity(out, id)))
 }
 
-/// Writes a whole service.
+/// Writes all attributes of an IPVS service.
 pub(super) fn service(out: &mut Block, server: &VirtualServer) {
     identity(out, server.id);
     let name = server.scheduler.as_bytes();
@@ -118,7 +118,7 @@ pub(super) fn service(out: &mut Block, server: &VirtualServer) {
     out.put(SVC_NETMASK, &one_client(server.id).to_ne_bytes());
 }
 
-/// The netmask with which persistence holds for single clients.
+/// The persistence netmask that matches a single client IP.
 fn one_client(id: VirtualServerId) -> u32 {
     match id.family() {
         Family::V4 => u32::MAX,
@@ -133,7 +133,7 @@ pub(super) fn dest_identity(out: &mut Block, addr: SocketAddr) {
     out.put(DEST_PORT, &addr.port().to_be_bytes());
 }
 
-/// Writes a whole destination.
+/// Writes all attributes of an IPVS destination.
 pub(super) fn dest(out: &mut Block, server: &RealServer) {
     let method = match server.forwarding {
         Forwarding::Masq => FWD_MASQ,
@@ -198,7 +198,7 @@ pub(super) fn service_from(bytes: &[u8]) -> Result<Option<VirtualServer>, Malfor
     }))
 }
 
-/// What a service in a dump has carried. Kernels before 4.1 do not report it.
+/// Decodes the traffic counters of a dumped IPVS service. Kernels before 4.1 do not report them.
 pub(super) fn traffic_from(bytes: &[u8]) -> Result<Traffic, Malformed> {
     let stats = attributes(bytes).checked()?.nested(SVC_STATS64).checked()?;
     let count = |kind| stats.get(kind).and_then(u64_of).unwrap_or(0);
@@ -217,7 +217,7 @@ pub(super) fn dest_from(
     bytes: &[u8],
 ) -> Result<Option<RealServer>, Malformed> {
     let dest = attributes(bytes).checked()?;
-    // Older kernels omit the family or send 0. Then it is that of the service.
+    // Older kernels omit the family or send 0. The service's family applies then.
     let family = dest.get(DEST_ADDR_FAMILY).and_then(u16_of);
     let family = family.and_then(family_from).unwrap_or(of.family());
     let addr = dest.get(DEST_ADDR).and_then(|value| addr_of(family, value));

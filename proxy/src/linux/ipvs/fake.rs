@@ -15,11 +15,11 @@ use super::{CTRL_FAMILY_ID, Servers};
 const GENL_ID_CTRL: u16 = 16;
 const FAMILY_ID: u16 = 0x20;
 
-/// The virtual servers.
+/// An in-memory IPVS that answers netlink requests.
 #[derive(Debug, Default)]
 pub(crate) struct FakeIpvs {
     pub(crate) servers: Servers,
-    /// The schedulers that are not there.
+    /// The schedulers that the fake kernel is missing.
     pub(crate) lacks: Vec<&'static str>,
 }
 

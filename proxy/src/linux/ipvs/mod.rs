@@ -41,10 +41,10 @@ const CTRL_FAMILY_ID: u16 = 1;
 /// Every virtual server with its real servers by address.
 pub(crate) type Servers = BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>;
 
-/// What virtual servers have carried, if anything.
+/// The traffic counters of the virtual servers that have had traffic.
 type TrafficByServer = BTreeMap<VirtualServerId, Traffic>;
 
-/// The family `IPVS` in one network namespace.
+/// A generic netlink client for IPVS in one network namespace.
 #[derive(Debug)]
 pub(crate) struct IpVs<S> {
     channel: Channel<S>,
@@ -52,7 +52,7 @@ pub(crate) struct IpVs<S> {
 }
 
 impl IpVs<NetlinkSocket> {
-    /// Resolves the family, and makes the kernel load `ip_vs` if it has not.
+    /// Resolves the IPVS netlink family, and makes the kernel load `ip_vs` if necessary.
     pub(crate) async fn open() -> Result<Self, KernelError> {
         let channel = || Channel::open(NETLINK_GENERIC, "IPVS", false);
         match Self::over(channel()?).await {
@@ -67,7 +67,7 @@ impl IpVs<NetlinkSocket> {
 }
 
 impl<S: Socket> IpVs<S> {
-    /// The same kernel over another socket.
+    /// Replaces the client's socket, and keeps the resolved netlink family.
     #[cfg(test)]
     pub(crate) fn with_socket<T: Socket>(self, socket: T) -> IpVs<T> {
         IpVs {
@@ -76,7 +76,7 @@ impl<S: Socket> IpVs<S> {
         }
     }
 
-    /// The same, over an existing channel.
+    /// Resolves the IPVS netlink family over an existing channel, and checks for `CAP_NET_ADMIN`.
     pub(crate) async fn over(mut channel: Channel<S>) -> Result<Self, KernelError> {
         let request = GenlMessage::from_payload(GenlCtrl {
             cmd: GenlCtrlCmd::GetFamily,
@@ -112,12 +112,12 @@ impl<S: Socket> IpVs<S> {
         RawMessage(self.family, [command, VERSION, 0, 0], attributes)
     }
 
-    /// Applies the operations on servers in order and skips all others. Returns those that were not done.
+    /// Applies the IPVS operations in order and skips all others. Returns the index and error of each failed operation.
     pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
         let todo: Vec<usize> = (0..ops.len())
             .filter(|i| ops.get(*i).is_some_and(|op| Object::of(op).is_some()))
             .collect();
-        // The last deletion of each object. A "set" from before that needs no second try.
+        // The index of each object's last deletion. An earlier "set" of that object needs no retry.
         let mut deleted = HashMap::new();
         for &i in &todo {
             if let Some(op @ (Op::DelVirtualServer(_) | Op::DelRealServer(..))) = ops.get(i) {
@@ -140,7 +140,7 @@ impl<S: Socket> IpVs<S> {
                 outcome => errors.extend(why(op, outcome).map(|e| (i, e))),
             }
         }
-        // A kernel that did not answer gets no more requests until it has been read.
+        // After an unanswered request, send no more changes until the kernel's state has been read again.
         let second = if silent {
             let unsent = |&i: &usize| Some((i, ops.get(i)?, Outcome::Unsent));
             exists.iter().filter_map(unsent).collect()
@@ -174,7 +174,7 @@ impl<S: Socket> IpVs<S> {
         pairs.map(|((i, op), outcome)| (i, op, outcome)).collect()
     }
 
-    /// Reads all virtual servers, their real servers, and what they have carried.
+    /// Reads all virtual servers, their real servers, and their traffic counters.
     pub(crate) async fn read(&mut self) -> Result<(Servers, TrafficByServer), KernelError> {
         let (all, carried) = self.virtual_servers(Vec::push).await?;
         let mut servers = Servers::new();
@@ -186,7 +186,7 @@ impl<S: Socket> IpVs<S> {
         Ok((servers, carried))
     }
 
-    /// What the virtual servers have carried, if they are these.
+    /// Returns the traffic counters if the kernel's virtual servers match `held`, and `None` otherwise. Does not compare real servers.
     pub(crate) async fn verify(
         &mut self,
         held: &Servers,
@@ -201,12 +201,12 @@ impl<S: Socket> IpVs<S> {
         Ok((counts == (held.len(), 0)).then_some(carried))
     }
 
-    /// What the virtual servers have carried.
+    /// Reads the traffic counters of all virtual servers.
     pub(crate) async fn traffic(&mut self) -> Result<TrafficByServer, KernelError> {
         Ok(self.virtual_servers(|(): &mut (), _| {}).await?.1)
     }
 
-    /// What `each` makes of all virtual servers, and what they have carried.
+    /// Dumps all virtual servers and folds them with `each`. Also returns their traffic counters.
     async fn virtual_servers<T: Default>(
         &mut self,
         each: impl Fn(&mut T, VirtualServer),
@@ -231,14 +231,14 @@ impl<S: Socket> IpVs<S> {
         dump.await
     }
 
-    /// The real servers of a virtual server. `None`: it was deleted.
+    /// The real servers of a virtual server. `None` if the virtual server was deleted.
     pub(crate) async fn reals(
         &mut self,
         id: VirtualServerId,
     ) -> Result<Option<Reals>, KernelError> {
         let real = |value: &[u8]| Ok(attr::dest_from(id, value)?.map(|d| (d.addr, d)));
         let dests = self.dests(id, real).await?;
-        // In whatever order the kernel lists them: collecting sorts once.
+        // The kernel's order does not matter, because `collect` sorts once.
         Ok(dests.map(|dests| dests.into_iter().flatten().collect()))
     }
 
@@ -248,7 +248,7 @@ impl<S: Socket> IpVs<S> {
         Ok(counts.into_iter().flatten().map(u64::from).sum())
     }
 
-    /// What `decode` makes of each real server of a virtual server. `None`: it was deleted.
+    /// Dumps a virtual server's real servers and applies `decode` to each. `None` if the virtual server was deleted.
     async fn dests<T>(
         &mut self,
         id: VirtualServerId,
@@ -277,7 +277,7 @@ impl<S: Socket> IpVs<S> {
         }
     }
 
-    /// In the order of [`attr::TIMEOUTS`].
+    /// Reads the IPVS timeouts in seconds, in the order of [`attr::TIMEOUTS`].
     pub(crate) async fn timeouts(&mut self) -> Result<[u32; 3], KernelError> {
         let request = self.message(command::GET_CONFIG, Block::default());
         let answer = self.channel.get(request, |_, payload| {
@@ -289,7 +289,7 @@ impl<S: Socket> IpVs<S> {
             .map_err(|e| refused("read the timeouts of IPVS", e))
     }
 
-    /// In seconds. Zero leaves a timeout unchanged.
+    /// Sets the IPVS timeouts, in seconds. Zero leaves a timeout unchanged.
     fn write_timeouts(&mut self, seconds: [u32; 3]) -> Result<(), KernelError> {
         let mut attributes = Block::default();
         for ((_, kind), seconds) in attr::TIMEOUTS.iter().zip(seconds) {
@@ -302,7 +302,7 @@ impl<S: Socket> IpVs<S> {
     }
 }
 
-/// `ESRCH`: no such service; `ENOENT`: no such destination.
+/// Whether the error means that the IPVS service (`ESRCH`) or destination (`ENOENT`) does not exist.
 fn gone(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error().map(Errno::from_raw),

@@ -1,8 +1,8 @@
 //! Makes a kernel before Linux 5.16 load `ip_vs`.
 //!
-//! There, the module has no alias for its netlink family, and loading it by name takes CAP_SYS_MODULE and the host's files. But it is
-//! a dependency of `xt_ipvs`, the match `ipvs` of iptables, and the kernel loads a match when somebody with CAP_NET_ADMIN asks for its
-//! revision (`nfnl_compat_get_rcu` in `nft_compat.c`). The question creates no table and no rule.
+//! On these kernels, the module has no alias for its netlink family, and loading it by name takes CAP_SYS_MODULE and the host's files. But
+//! it is a dependency of `xt_ipvs`, the match `ipvs` of iptables, and the kernel loads a match when a process with CAP_NET_ADMIN asks for
+//! its revision (`nfnl_compat_get_rcu` in `nft_compat.c`). The query creates no table and no rule.
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
@@ -18,7 +18,7 @@ const NAME: u16 = 1;
 const REVISION: u16 = 2;
 const IS_TARGET: u16 = 3;
 
-/// Returns when the module is loaded, or the kernel has given up.
+/// Makes the kernel load `ip_vs` through `xt_ipvs`. Returns once loading has succeeded or failed.
 pub(super) async fn load() -> Result<(), KernelError> {
     let attributes = Block::of(|block| {
         block.put(NAME, b"ipvs\0");

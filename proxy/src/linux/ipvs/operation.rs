@@ -1,4 +1,4 @@
-//! Operations on servers as requests, and their failures as errors. Pure.
+//! Converts IPVS operations to netlink requests, and their failures to errors. Pure.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use super::message::command;
 use crate::linux::netlink::{Block, Outcome, OutcomeExt};
 use crate::linux::{KernelError, Op};
 
-/// The command and the attributes for an operation on servers, as "set" if `existing`.
+/// The netlink command and attributes for an IPVS operation. Uses "set" instead of "new" if `existing`.
 pub(super) fn request(op: &Op, existing: bool) -> Option<(u8, Block)> {
     let with_dest = |id, dest: &dyn Fn(&mut Block)| {
         let mut attributes = attr::about(id);
@@ -43,7 +43,7 @@ pub(super) fn request(op: &Op, existing: bool) -> Option<(u8, Block)> {
     })
 }
 
-/// The object of an operation.
+/// The virtual server or real server that an operation changes.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) enum Object {
     Service(VirtualServerId),

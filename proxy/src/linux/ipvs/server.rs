@@ -10,26 +10,26 @@ use litemap::LiteMap;
 /// The identity of a virtual server (`ip_vs_service`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VirtualServerId {
-    /// By address, port and protocol.
+    /// A virtual server identified by IP, port and protocol.
     Address {
-        /// Address.
+        /// The virtual IP.
         addr: IpAddr,
         /// Port.
         port: u16,
         /// Protocol.
         protocol: Protocol,
     },
-    /// By firewall mark, one per family.
+    /// A virtual server identified by firewall mark and IP family.
     Fwmark {
         /// The mark, not 0.
         mark: u32,
-        /// Family of its real servers.
+        /// The IP family of the real servers.
         family: Family,
     },
 }
 
 impl VirtualServerId {
-    /// The family of its clients and its real servers.
+    /// The IP family of the virtual server's clients and real servers.
     pub fn family(&self) -> Family {
         match *self {
             Self::Address { addr, .. } => Family::of(addr),
@@ -41,7 +41,7 @@ impl VirtualServerId {
 /// A virtual server without its real servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VirtualServer {
-    /// Identity.
+    /// The address or firewall mark that identifies the virtual server.
     pub id: VirtualServerId,
     /// Scheduler (`rr`, `wrr`, `lc`, `sh`, `mh`, ...).
     pub scheduler: Cow<'static, str>,
@@ -49,8 +49,8 @@ pub struct VirtualServer {
     pub sched_flags: u32,
     /// Persistence in seconds; `None`: not persistent.
     pub persistence: Option<u32>,
-    /// Somebody has made it schedule each packet (`ipvsadm --ops`), or keep whole networks on one real server (`--netmask`). Setting a
-    /// virtual server takes both away.
+    /// Whether another program enabled one-packet scheduling (`ipvsadm --ops`) or a wider persistence netmask (`--netmask`). Writing the
+    /// virtual server resets both.
     pub is_altered: bool,
 }
 
@@ -71,7 +71,7 @@ pub enum Forwarding {
 pub struct RealServer {
     /// Address and port.
     pub addr: SocketAddr,
-    /// Weight. With 0 it takes no new connections; existing ones continue.
+    /// The scheduling weight. With 0, the real server gets no new connections, but existing connections survive.
     pub weight: u32,
     /// Forwarding method.
     pub forwarding: Forwarding,
@@ -79,5 +79,5 @@ pub struct RealServer {
     pub is_limited: bool,
 }
 
-/// Real servers, by address. Almost every virtual server has few, and a B-tree of few takes ten times the memory.
+/// Real servers by address. Most virtual servers have only a few, for which a B-tree would take ten times the memory.
 pub type Reals = LiteMap<SocketAddr, RealServer>;

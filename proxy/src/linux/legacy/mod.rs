@@ -13,10 +13,10 @@ use super::netlink::refused;
 use super::nft::rule::HookPoint;
 use super::{KernelError, StrictChain};
 
-/// `iptables` holds this from reading a table until it has replaced it.
+/// The lock file that `iptables` holds while it reads and replaces a table.
 const LOCK: &str = "/run/xtables.lock";
 
-/// The tables that this thread's network namespace has. A question about another one would create it.
+/// The legacy tables that exist in this thread's network namespace. Querying any other table would create it.
 fn names() -> impl Iterator<Item = (Family, String)> {
     [(Family::V4, "ip"), (Family::V6, "ip6")]
         .into_iter()
@@ -38,12 +38,12 @@ fn read(family: Family, name: &str) -> Result<Table, KernelError> {
         .map_err(|e| refused(format!("read the table {name} of iptables-legacy"), e))
 }
 
-/// Reads one table after the other.
+/// Reads the `iptables-legacy` tables lazily, one at a time.
 pub(crate) fn tables() -> impl Iterator<Item = Result<Table, KernelError>> {
     names().map(|(family, name)| read(family, &name))
 }
 
-/// The chains that drop what none of their rules accepts.
+/// The `iptables-legacy` filter chains with the policy DROP.
 pub(crate) fn filters() -> Result<Vec<StrictChain>, KernelError> {
     let mut found = Vec::new();
     for (family, name) in names().filter(|(_, name)| name == "filter") {
@@ -67,7 +67,7 @@ pub(crate) fn filters() -> Result<Vec<StrictChain>, KernelError> {
     Ok(found)
 }
 
-/// Removes chains, and the rules of built-in chains that lead to them. Each table changes at once or not at all. The other rules keep
+/// Removes the chains that `goes` selects, and the jumps to them from built-in chains. Each table changes atomically. The other rules keep
 /// their counters.
 pub(crate) fn remove(goes: impl Fn(&Table, &Chain) -> bool) -> Result<(), KernelError> {
     // A pod does not see the host's lock. The kernel then refuses a table whose number of rules has changed since it was read.

@@ -20,10 +20,9 @@ const SET_ADD_COUNTERS: libc::c_int = 65;
 const NAME: usize = 32;
 /// Length of `struct xt_counters`.
 const COUNTERS: usize = 16;
-/// How often a table is read that others change meanwhile.
+/// The maximum number of attempts to read a table that other programs are changing.
 const MAX_READ_TRIES: usize = 5;
 
-/// Reads a table.
 pub(super) fn read(family: Family, name: &str) -> io::Result<Table> {
     let options = Options::open(family)?;
     let malformed = || io::Error::from(io::ErrorKind::InvalidData);
@@ -50,7 +49,7 @@ pub(super) fn read(family: Family, name: &str) -> io::Result<Table> {
     Err(Errno::EAGAIN.into())
 }
 
-/// Replaces a table with what is left of it.
+/// Replaces the table `old` with its pruned version, and restores the counters of the remaining rules.
 pub(super) fn replace(old: &Table, rest: &PrunedTable) -> io::Result<()> {
     let options = Options::open(old.family())?;
     let mut counters = vec![0_u8; rest.stays.len() * COUNTERS];
@@ -85,7 +84,7 @@ pub(super) fn replace(old: &Table, rest: &PrunedTable) -> io::Result<()> {
     Ok(unsafe { options.set(SET_ADD_COUNTERS, &value) }?)
 }
 
-/// How each structure begins: the name of the table, and numbers of 32 bits.
+/// Encodes the header that all x_tables structures share: the table name, followed by 32-bit fields.
 fn head(name: &str, numbers: impl IntoIterator<Item = usize>) -> io::Result<Vec<u8>> {
     let mut bytes = name.as_bytes().to_vec();
     bytes.resize(NAME, 0);
@@ -99,13 +98,13 @@ fn head(name: &str, numbers: impl IntoIterator<Item = usize>) -> io::Result<Vec<
     Ok(bytes)
 }
 
-/// Pads a head for entries or counters, which hold numbers of 64 bits.
+/// Pads a header to 64-bit alignment, for the entries or counters that follow it.
 fn aligned(mut head: Vec<u8>) -> Vec<u8> {
     head.resize(head.len().next_multiple_of(align_of::<u64>()), 0);
     head
 }
 
-/// A socket of the family, and the level of its options.
+/// An IPv4 or IPv6 socket, and its socket option level.
 struct Options(OwnedFd, libc::c_int);
 
 impl Options {
@@ -120,7 +119,7 @@ impl Options {
         ))
     }
 
-    /// The kernel reads the question from `value`, and writes the answer there.
+    /// Calls `getsockopt`. The kernel reads the request from `value`, and overwrites it with the reply.
     fn get(&self, option: libc::c_int, value: &mut [u8]) -> nix::Result<()> {
         let mut length = libc::socklen_t::try_from(value.len()).or(Err(Errno::E2BIG))?;
         let (fd, value) = (self.0.as_raw_fd(), value.as_mut_ptr().cast());

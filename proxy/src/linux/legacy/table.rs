@@ -19,24 +19,23 @@ const DROP: i32 = -1;
 /// For each hook that the table has: the offsets of its first rule and of its policy.
 pub(super) type Hooks = [Option<[usize; 2]>; HOOKS];
 
-/// A chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Chain {
     pub(crate) name: String,
-    /// Whether packets enter it by themselves.
+    /// Whether the chain is attached to a netfilter hook, like INPUT.
     pub(crate) is_built_in: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
     bytes: Range<usize>,
-    /// The index of its chain.
+    /// The index of the entry's chain in `Table::chains`.
     chain: usize,
-    /// For the standard target: where its verdict is in the table, and the verdict.
+    /// The byte offset and value of the verdict, if the entry has the standard target.
     verdict: Option<(usize, i32)>,
 }
 
-/// A table as it was read.
+/// An `iptables-legacy` table, as read from the kernel.
 #[derive(Debug)]
 pub(crate) struct Table {
     family: Family,
@@ -52,11 +51,11 @@ pub(crate) struct Table {
 pub(super) struct PrunedTable {
     pub(super) hooks: Hooks,
     pub(super) bytes: Vec<u8>,
-    /// For each old entry, whether it is still there.
+    /// Whether each entry of the original table was kept.
     pub(super) stays: Vec<bool>,
 }
 
-/// The number of 32 bits at an offset.
+/// Reads a native-endian `u32` at offset `at`.
 pub(super) fn number(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_ne_bytes(*bytes.get(at..)?.first_chunk()?))
 }
@@ -66,7 +65,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
 }
 
-/// Where an entry has `target_offset`, which `next_offset` follows.
+/// The position of `target_offset` in an x_tables entry. `next_offset` follows directly.
 fn offsets(family: Family) -> usize {
     match family {
         Family::V4 => 88,
@@ -75,7 +74,7 @@ fn offsets(family: Family) -> usize {
 }
 
 impl Table {
-    /// `None`: the block is malformed.
+    /// Parses a table's block of entries. `None` if the block is malformed.
     pub(super) fn parse(family: Family, name: &str, hooks: Hooks, bytes: Vec<u8>) -> Option<Self> {
         let (mut chains, mut entries, mut at) = (Vec::new(), Vec::new(), 0);
         while let Some(rest @ [_, ..]) = bytes.get(at..) {
@@ -136,14 +135,14 @@ impl Table {
         self.chains.get(entry.chain)
     }
 
-    /// The other chain to which an entry leads. A rule without a target leads to the next one of its own chain.
+    /// The chain to which an entry jumps. `None` for a rule without a target, which points to the next rule in its own chain.
     fn called(&self, entry: &Entry) -> Option<&Chain> {
         let offset = usize::try_from(entry.verdict?.1).ok()?;
         let to = self.entries.get(self.index(offset)?)?;
         self.chain(to).filter(|_| to.chain != entry.chain)
     }
 
-    /// From which chain to which each jump leads.
+    /// The source and target chain of each jump.
     pub(crate) fn jumps(&self) -> impl Iterator<Item = (&Chain, &Chain)> {
         self.entries
             .iter()
@@ -159,7 +158,7 @@ impl Table {
         })
     }
 
-    /// The table without some chains, and without the rules of built-in chains that lead to them. `None`: another chain needs one.
+    /// Removes the chains that `goes` selects, and the jumps to them from built-in chains. `None` if a remaining user chain jumps to one.
     pub(super) fn without(&self, goes: impl Fn(&Chain) -> bool) -> Option<PrunedTable> {
         let goes = |chain: &Chain| !chain.is_built_in && goes(chain);
         let (mut stays, mut offsets, mut length) = (Vec::new(), Vec::new(), 0);
@@ -170,7 +169,7 @@ impl Table {
                 return None;
             }
             let is_kept = !is_cut_off && !goes(own);
-            // What led to an entry that goes leads to the next one that stays.
+            // A jump to a removed entry is redirected to the next remaining entry.
             offsets.push(length);
             stays.push(is_kept);
             length += if is_kept { entry.bytes.len() } else { 0 };

@@ -1,4 +1,4 @@
-//! Selects the dummy, its addresses and local host routes from rtnetlink(7) messages.
+//! Decodes the dummy interface, its addresses and local host routes from rtnetlink(7) messages.
 
 use std::net::IpAddr;
 
@@ -11,16 +11,16 @@ use crate::linux::netlink::rt;
 
 const RTAX_MTU: u16 = 2;
 
-/// A link.
+/// The state of the interface named `kube-ipvs0`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Dummy {
     pub(super) index: u32,
     pub(super) up: bool,
-    /// Whether it is of the kind `dummy`, and not another link with that name.
+    /// Whether the interface has the kind `dummy`, and is not another kind of link with the same name.
     pub(super) is_dummy: bool,
 }
 
-/// Whether an address is of use on its link only (RFC 4291 section 2.5.6).
+/// Whether an address is IPv6 link-local unicast (RFC 4291 section 2.5.6).
 pub fn is_link_local(addr: IpAddr) -> bool {
     matches!(addr, IpAddr::V6(v6) if v6.is_unicast_link_local())
 }

@@ -1,4 +1,4 @@
-//! A fake dummy for tests, with its addresses and local routes, at the level of rtnetlink messages.
+//! A fake `kube-ipvs0` for tests, with its addresses and local routes, at the level of rtnetlink messages.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use crate::linux::netlink::rt::route;
 
 const INDEX: u32 = 7;
 
-/// One link, and what is on it.
+/// A fake interface with its addresses and local routes.
 #[derive(Debug, Default)]
 pub(crate) struct FakeRoutes {
     up: bool,
@@ -89,7 +89,7 @@ impl Peer for FakeRoutes {
 }
 
 impl FakeRoutes {
-    /// Addresses with a local route, and those that are not as they are added on a node with these addresses.
+    /// Returns the IPs that have a local route, and the IPs whose address or route is wrong for a node with the IPs `node`.
     pub(crate) fn served(&self, node: [IpAddr; 2]) -> [BTreeSet<IpAddr>; 2] {
         let all = self.addresses.keys().chain(self.routes.keys());
         let right = |addr: &&IpAddr| {

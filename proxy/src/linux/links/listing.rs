@@ -1,8 +1,8 @@
-//! When an IPv4 address appears in `ip address show kube-ipvs0`.
+//! Decides when an IPv4 Service IP is assigned to the interface, and so appears in `ip address show kube-ipvs0`.
 //!
-//! Its route alone makes it local; the entry on the interface is for people. Linux walks all addresses of an interface to add one
-//! (`__inet_insert_ifa`), so their cost grows with the square of their number, and every program that lists addresses pays too
-//! (kubernetes#138927). So no Service waits for its entry if there are many, and their number has a limit.
+//! The route alone makes an IP local; the assignment is only for operators. Linux walks all addresses of an interface to add one
+//! (`__inet_insert_ifa`), so the total cost is quadratic, and every program that lists addresses slows down too (kubernetes#138927). With
+//! many IPs, assignments are therefore deferred and capped, and no Service waits for them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,33 +10,33 @@ use std::net::IpAddr;
 use super::message::{add_address, del_kernels_route};
 use super::{LINK, Message};
 
-/// So many addresses get their entry together with their route.
+/// Up to this many IPs are assigned to `kube-ipvs0` immediately, together with their route.
 const MAX_LISTED_AT_ONCE: usize = 1024;
-/// How many of the others get it in one turn.
+/// The number of deferred IPs that are assigned to `kube-ipvs0` in one batch.
 const MAX_LISTED_PER_TURN: usize = 64;
-/// The most entries that are added.
+/// The maximum number of IPs assigned to `kube-ipvs0`.
 const MAX_LISTED_ADDRESSES: usize = 16_384;
 
-/// The entries of the dummy. Each reading of the kernel corrects this.
+/// Tracks the IPv4 address assignments on `kube-ipvs0`. Each read of the kernel's state resynchronises it.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
-    /// How many there are.
+    /// The number of IPs assigned to the interface.
     listed: usize,
-    /// The addresses that lack theirs.
+    /// The IPs that have a route but are not yet assigned to the interface.
     waiting: BTreeSet<IpAddr>,
-    /// The log has said that there are too many.
+    /// Whether exceeding `MAX_LISTED_ADDRESSES` has been logged.
     is_logged: bool,
 }
 
 impl Listing {
-    /// Takes in how many entries the kernel has, and which addresses have only a route. Returns those that need not wait.
+    /// Records the kernel's count of assigned IPs, and the `bare` IPs that have only a route. Returns the IPs to assign immediately.
     pub(super) fn read(&mut self, listed: usize, bare: BTreeSet<IpAddr>) -> Vec<IpAddr> {
         self.listed = listed;
         self.waiting = bare;
         self.take(MAX_LISTED_AT_ONCE.saturating_sub(listed))
     }
 
-    /// An address gets its route. Returns whether it gets its entry now.
+    /// Records a newly routed IP. Returns whether to assign it to the interface immediately.
     pub(super) fn add(&mut self, addr: IpAddr) -> bool {
         let now = self.listed < MAX_LISTED_AT_ONCE;
         if now {
@@ -48,8 +48,8 @@ impl Listing {
         now
     }
 
-    /// An address is deleted. Returns one that must get its entry before that: an interface that loses its last address loses all its
-    /// routes (`fib_inetaddr_event`).
+    /// Records the deletion of an IP. Returns a waiting IP that must be assigned first, because an interface that loses its last address
+    /// loses all its routes (`fib_inetaddr_event`).
     pub(super) fn remove(&mut self, addr: IpAddr) -> Option<IpAddr> {
         if addr.is_ipv6() || self.waiting.remove(&addr) {
             return None;
@@ -59,7 +59,7 @@ impl Listing {
         self.add(next).then_some(next)
     }
 
-    /// The addresses whose turn it is.
+    /// Takes the next batch of waiting IPs to assign to the interface.
     pub(super) fn turn(&mut self) -> Vec<IpAddr> {
         if self.listed + self.waiting.len() > MAX_LISTED_ADDRESSES
             && !std::mem::replace(&mut self.is_logged, true)
@@ -85,7 +85,7 @@ impl Listing {
     }
 }
 
-/// The two messages that give an address with a route its entry. The kernel appends a route of its own, behind ours.
+/// The two messages that assign an already routed IP to the interface, and delete the extra route that the kernel appends after ours.
 pub(super) fn entry(addr: IpAddr, index: u32) -> impl Iterator<Item = Message> {
     add_address(addr, index)
         .into_iter()

@@ -1,6 +1,6 @@
 //! The local routes of the nftables datapath, through `lo`.
 //!
-//! With one, a service address answers ping, is never forwarded back to the LAN, and is reached by a node without a default route.
+//! With a local route, a Service IP answers ping, is never forwarded back to the LAN, and is reached by a node without a default route.
 //! `kube-ipvs0` would need the module `dummy`, and would make Calico assume IPVS.
 
 use std::collections::BTreeSet;
@@ -18,15 +18,15 @@ use crate::linux::{KernelError, Op};
 
 /// `LOOPBACK_IFINDEX`.
 const INDEX: u32 = 1;
-/// Tells our routes from others. `rt_protos` gives it to nobody.
+/// The route protocol number that identifies ferrolb's routes. It is unassigned in `rt_protos`.
 const PROTOCOL: u8 = 254;
-/// Above the defaults of both families, so that a route of somebody else to the same address is neither replaced nor overruled.
+/// A route metric above the IPv4 and IPv6 defaults, so that another program's route to the same IP is neither replaced nor overridden.
 const METRIC: u32 = 1025;
 
 #[derive(Debug)]
 pub(crate) struct LocalRoutes {
     channel: Channel<NetlinkSocket>,
-    /// This node's addresses, the preferred sources.
+    /// This node's IPs, used as the routes' preferred source.
     node: Vec<IpAddr>,
     mtu: Option<u32>,
 }
@@ -56,7 +56,7 @@ impl LocalRoutes {
         }
     }
 
-    /// The addresses that have a route, and those of them whose route has a wrong source or MTU.
+    /// Returns the IPs that have a local route, and the subset whose route has the wrong source or MTU.
     pub(crate) async fn read(
         &mut self,
     ) -> Result<(BTreeSet<IpAddr>, BTreeSet<IpAddr>), KernelError> {
@@ -71,7 +71,7 @@ impl LocalRoutes {
         read::is_local(&mut self.channel, addr).await
     }
 
-    /// Applies the operations on addresses in order and skips all others. Returns those that were not done.
+    /// Applies the address operations in order and skips all others. Returns the index and error of each failed operation.
     pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
         let changes = ops.iter().enumerate().filter_map(|(index, op)| match op {
             Op::AddAddress(addr) => Some((index, *addr, true)),

@@ -1,4 +1,4 @@
-//! Messages about the dummy's addresses and local routes.
+//! Builds rtnetlink messages for the addresses and local routes of `kube-ipvs0`.
 
 use std::io;
 use std::net::IpAddr;
@@ -46,7 +46,7 @@ fn address_message(addr: IpAddr, index: u32) -> AddressMessage {
     message
 }
 
-/// IPv4 only. For IPv6 the route alone makes an address local.
+/// The message that assigns an IPv4 address to an interface. `None` for IPv6, where the route alone makes an address local.
 pub(super) fn add_address(addr: IpAddr, index: u32) -> Option<Message> {
     (Family::of(addr) == Family::V4).then(|| {
         let mut message = address_message(addr, index);
@@ -58,7 +58,7 @@ pub(super) fn add_address(addr: IpAddr, index: u32) -> Option<Message> {
     })
 }
 
-/// Also for IPv6, because another proxy may have added the address.
+/// The message that removes an IP from an interface. Covers IPv6 too, because another proxy may have added the address.
 pub(super) fn del_address(addr: IpAddr, index: u32) -> Message {
     let message = address_message(addr, index);
     Request::new(0, RouteNetlinkMessage::DelAddress(message))
@@ -80,7 +80,7 @@ pub(super) fn local_route(addr: IpAddr, index: u32) -> RouteMessage {
     message
 }
 
-/// What a local route tells the sockets of this node that connect to its address.
+/// The attributes of a local route that affect this node's own connections to a Service IP.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RouteOptions {
     /// The preferred source.

@@ -25,7 +25,7 @@ use nix::errno::Errno;
 use super::netlink::{Channel, NetlinkSocket, Outcome, OutcomeExt, Request, Socket, refused};
 use super::{KernelError, Op};
 
-/// Name of the dummy. kube-proxy uses the same one, so its entries are adopted and users find theirs.
+/// The dummy interface's name. kube-proxy uses the same name, so ferrolb adopts its addresses and users know where to look.
 pub const LINK: &str = "kube-ipvs0";
 
 mod decode;
@@ -55,7 +55,7 @@ pub(crate) enum Intact {
     NoAddress,
 }
 
-/// The dummy of one network namespace.
+/// Manages the dummy interface `kube-ipvs0` and its Service IPs in one network namespace.
 #[derive(Debug)]
 pub(crate) struct Links<S> {
     channel: Channel<S>,
@@ -64,7 +64,7 @@ pub(crate) struct Links<S> {
     mtu: Option<u32>,
     /// Addresses in these networks are left unchanged.
     excluded: Vec<IpNet>,
-    /// Index of the dummy, if known.
+    /// The interface index of `kube-ipvs0`, if known.
     index: Option<u32>,
     listing: Listing,
 }
@@ -81,7 +81,7 @@ impl Links<NetlinkSocket> {
 }
 
 impl<S: Socket> Links<S> {
-    /// The same, over an existing channel.
+    /// Like `open`, with an existing netlink channel.
     pub(crate) fn over(
         channel: Channel<S>,
         node_v4: Option<Ipv4Addr>,
@@ -99,7 +99,7 @@ impl<S: Socket> Links<S> {
         }
     }
 
-    /// From now on leaves addresses in these networks unchanged.
+    /// Sets the CIDRs whose addresses are left unchanged.
     pub(crate) fn exclude(&mut self, excluded: &[IpNet]) {
         self.excluded = excluded.to_vec();
     }
@@ -108,7 +108,7 @@ impl<S: Socket> Links<S> {
         self.excluded.iter().any(|net| net.contains(&addr))
     }
 
-    /// From now on gives routes these sources. Those with another one are found by the next reading.
+    /// Sets the preferred source IPs for new routes. The next `read` reports existing routes with a different source.
     pub(crate) fn set_node(&mut self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) {
         self.node_v4 = v4;
         self.node_v6 = v6;
@@ -124,7 +124,7 @@ impl<S: Socket> Links<S> {
         Ok(self.find().await?.is_some_and(|link| link.is_dummy))
     }
 
-    /// Ensures that the dummy exists and is up, and that the routes of its addresses have the node's address as source.
+    /// Ensures that `kube-ipvs0` exists and is up, and that the routes of its addresses have the node's address as source.
     pub(crate) async fn prepare(&mut self) -> Result<(), KernelError> {
         let dummy = self.find().await?;
         let raised = !dummy.is_some_and(|d| d.up);
@@ -156,8 +156,8 @@ impl<S: Socket> Links<S> {
         self.adopt(index, raised).await
     }
 
-    /// Converts the addresses on the link to the form in which we add them. A link that is raised gets the kernel's own routes
-    /// again, after ours, which outlived that it was down.
+    /// Converts the existing addresses on the interface to ferrolb's form. If the interface was just brought up (`raised`), also deletes
+    /// the routes that the kernel re-created after ours, which survive while the interface is down.
     async fn adopt(&mut self, index: u32, raised: bool) -> Result<(), KernelError> {
         let mut addresses = read::addresses(&mut self.channel, Family::V4, index).await?;
         let global = addresses
@@ -207,7 +207,7 @@ impl<S: Socket> Links<S> {
         read::routes(&mut self.channel, index, sources, None).await
     }
 
-    /// From now on gives routes this MTU.
+    /// Sets the MTU for new local routes.
     pub(crate) fn set_mtu(&mut self, mtu: Option<u32>) {
         self.mtu = mtu;
     }
@@ -230,7 +230,7 @@ impl<S: Socket> Links<S> {
         set_route(message, self.options(addr))
     }
 
-    /// Applies the operations on addresses in order and skips all others. Returns those that were not done.
+    /// Applies the address operations in order and skips all others. Returns the index and error of each failed operation.
     pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
         let found = match self.index {
             Some(index) => Ok(Some(index)),
@@ -304,8 +304,8 @@ impl<S: Socket> Links<S> {
         errors
     }
 
-    /// Whether the dummy is the one that was prepared and is up, and whether an address (a service's, on the dummy or on the
-    /// node) is local. Two requests.
+    /// Checks that `kube-ipvs0` is up and has not been re-created, and that `addr` is routed locally. `addr` is a Service IP on that
+    /// interface or on the node. Takes two netlink requests.
     pub(crate) async fn intact(&mut self, addr: Option<IpAddr>) -> Result<Intact, KernelError> {
         let before = self.index;
         let dummy = self.find().await?.filter(|d| d.up);
@@ -321,8 +321,8 @@ impl<S: Socket> Links<S> {
         })
     }
 
-    /// The addresses with a local route through the dummy, and those on it that lack their route or have one with another source
-    /// than the node's address. What is excluded lacks nothing.
+    /// Returns the IPs with a local route through `kube-ipvs0`, and the IPs that need repair, such as for a missing route or a source other
+    /// than the node's IP. Excluded IPs never need repair.
     pub(crate) async fn read(
         &mut self,
     ) -> Result<(BTreeSet<IpAddr>, BTreeSet<IpAddr>), KernelError> {
@@ -349,7 +349,7 @@ impl<S: Socket> Links<S> {
         Ok((local, misrouted))
     }
 
-    /// Gives some of the addresses that wait their entry. The next reading finds those for which that failed.
+    /// Assigns the next batch of deferred IPv4 addresses to `kube-ipvs0`. The next `read` finds any assignment that failed.
     pub(crate) async fn list(&mut self) {
         let Some(index) = self.index else { return };
         let turn = self.listing.turn();
@@ -366,7 +366,7 @@ impl<S: Socket> Links<S> {
         }
     }
 
-    /// Deletes the dummy together with its addresses and routes. If it has addresses in `kept`, it stays, and only the others are
+    /// Deletes `kube-ipvs0` together with its addresses and routes. If it has addresses in `kept`, it stays, and only the others are
     /// deleted. A link of another kind with that name is not ours and stays.
     pub(crate) async fn delete(&mut self, kept: &[IpNet]) -> Result<(), KernelError> {
         let Some(dummy) = self.find().await?.filter(|d| d.is_dummy) else {

@@ -1,4 +1,4 @@
-//! Reads what is on the dummy, in full or as a quick check.
+//! Reads the addresses and routes of `kube-ipvs0`, in full or as a quick check.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,14 +17,14 @@ use super::LINK;
 use super::decode::{Dummy, interface_address, link, local_host};
 use super::message::{RouteOptions, af};
 
-/// The link with the dummy's name.
+/// Looks up the interface named `kube-ipvs0`.
 pub(super) async fn dummy<S: Socket>(
     channel: &mut Channel<S>,
 ) -> Result<Option<Dummy>, KernelError> {
     let mut message = LinkMessage::default();
     message.attributes = vec![
         LinkAttribute::IfName(LINK.to_owned()),
-        // Each quick check asks, and the kernel would add up the counters of all processors.
+        // Skip the statistics: every quick check sends this request, and the kernel would sum the counters of all CPUs.
         LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]),
     ];
     let request = RouteNetlinkMessage::GetLink(message);
@@ -76,7 +76,7 @@ pub(super) async fn addresses<S: Socket>(
         Ok(())
     });
     match found.await {
-        // A kernel without IPv6.
+        // A kernel without IPv6 may refuse the dump.
         Err(KernelError::Refused { .. }) if family == Family::V6 => Ok(BTreeMap::new()),
         found => found,
     }
@@ -112,7 +112,7 @@ pub(super) async fn routes<S: Socket>(
         });
         match routes.await {
             Ok(routes) => out.extend(routes),
-            // A kernel without IPv6.
+            // A kernel without IPv6 may refuse the dump.
             Err(KernelError::Refused { .. }) if family == Family::V6 => {}
             Err(e) => return Err(e),
         }

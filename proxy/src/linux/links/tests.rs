@@ -34,7 +34,7 @@ fn links_addresses_and_routes_are_read_from_messages_of_a_real_kernel() {
 
     let addresses = captured("addr").into_iter();
     let found: Vec<_> = addresses.filter_map(|a| address(&a)).collect();
-    // The two link-local ones are left out.
+    // The two link-local addresses are excluded.
     assert_eq!(found, [(3, 0, ip("10.96.0.1")), (3, 0, ip("fd00::1"))]);
 
     let [v4] = captured("route").try_into().unwrap();
@@ -46,7 +46,7 @@ fn links_addresses_and_routes_are_read_from_messages_of_a_real_kernel() {
     assert_eq!(host(&v4, 4), None);
     let found = captured("route6");
     let hosts: Vec<_> = found.iter().filter_map(|r| host(r, 3)).collect();
-    // Not the routes of the main table, of link-local addresses or of multicast.
+    // Main-table, link-local and multicast routes are excluded.
     assert_eq!(hosts, [(ip("fd00::1"), from(None))]);
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn string(kind: u16, text: &str) -> DefaultNla {
     DefaultNla::new(kind, [text.as_bytes(), &[0]].concat())
 }
 
-/// An attribute that consists of others.
+/// A netlink attribute that nests `inner`.
 pub(crate) fn nested<T: Nla>(kind: u16, inner: &[T]) -> DefaultNla {
     Block::of(|block| block.add(inner)).nested(kind)
 }

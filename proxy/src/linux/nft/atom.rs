@@ -46,7 +46,7 @@ pub(super) fn meta(key: MetaKey, at: u32) -> Expression {
     ]))
 }
 
-/// A property of the packet becomes the value in the first register.
+/// Sets the packet's meta field `key` from the first register.
 pub(super) fn set_meta(key: MetaKey) -> Expression {
     Expression::from(Expressions::Meta(vec![
         Meta::Key(key),
@@ -72,7 +72,7 @@ pub(super) fn ct(key: u32, at: u32, original: bool) -> Expression {
     other("ct", attributes)
 }
 
-/// A property of the connection becomes the value in the first register.
+/// Sets the conntrack field `key` from the first register.
 pub(super) fn set_ct(key: u32) -> Expression {
     other("ct", vec![be32(2, key), be32(4, register(REG32))])
 }
@@ -144,7 +144,7 @@ pub(super) fn compare(operator: Operator, value: Vec<u8>) -> Expression {
     ]))
 }
 
-/// `into`: register of a map's value, 0 for a verdict.
+/// Looks up the first register in a set or map. `into` is the destination register for a map's value, or 0 for a verdict.
 pub(super) fn lookup(set: &str, id: Option<u32>, into: Option<u32>, inverted: bool) -> Expression {
     let mut attributes = vec![
         Lookup::Set(set.to_owned()),
@@ -180,7 +180,7 @@ pub(super) fn immediate(verdict: Verdict) -> Expression {
     ]))
 }
 
-/// A verdict as rules and map elements hold it.
+/// Encodes a verdict for a rule or a map element.
 pub(super) fn verdict_attributes(verdict: Verdict) -> Vec<VerdictAttribute> {
     let (code, chain) = match verdict {
         Verdict::Accept => (VerdictCode::Other(NF_ACCEPT), None),

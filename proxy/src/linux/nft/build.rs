@@ -1,4 +1,4 @@
-//! Short ways to write rules and chains.
+//! Shorthand constructors for nftables rules and chains.
 
 use super::rule::Selector::{CtDirection, CtState, CtStatus};
 use super::rule::Statement::{HasAny, Is, IsNot, Masked};

@@ -1,4 +1,4 @@
-//! Transactions: sends the elements of a batch in one, and handles the parts that the kernel refuses.
+//! Sends a batch of set element changes as one nftables transaction, and handles the changes that the kernel refuses.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,9 +16,9 @@ use super::table_id::TableId;
 /// The most elements in one message. Their list is one attribute, which has at most 64 KiB.
 const MAX_ELEMENTS_PER_MESSAGE: usize = 128;
 
-/// One operation on an element.
+/// The addition or deletion of one set element.
 struct Unit<'a> {
-    /// The operation's index.
+    /// The operation's index in its batch.
     index: usize,
     set: &'a SetDef,
     element: &'a Element,
@@ -34,8 +34,8 @@ impl Unit<'_> {
     }
 }
 
-/// The messages for these units, with up to `most` of them in one, and for each message the index of its first unit. Fails with the
-/// index of a unit whose element does not fit its set.
+/// Encodes element changes, up to `most` per message, and pairs each message with the index of its first change. Fails with the index of a
+/// change whose element does not match its set's type.
 fn messages(
     table: TableId,
     units: &[Unit<'_>],
@@ -62,13 +62,13 @@ fn messages(
     Ok(messages)
 }
 
-/// The error of an element that fits no set of this name.
+/// The error for an element whose set is unknown or has a different type.
 fn type_mismatch(set: &str, element: &Element) -> KernelError {
     let what = format!("{set} {element:?}: no such set, or not its type");
     refused(what, io::ErrorKind::InvalidInput.into())
 }
 
-/// Adds and deletes elements in one transaction and skips all other operations. Returns those that were not done.
+/// Applies the set element operations in one transaction and skips all others. Returns the index and error of each failed operation.
 pub(super) async fn apply<S: Socket>(
     channel: &mut Channel<S>,
     table: &Table,
@@ -124,7 +124,7 @@ pub(super) async fn apply<S: Socket>(
     errors
 }
 
-/// Sends messages as one transaction. Returns nothing, or the index of the first failed message and its error.
+/// Sends messages as one transaction. Returns `None` on success, or the index of the first failed message and its error.
 pub(crate) async fn transaction<S: Socket>(
     channel: &mut Channel<S>,
     messages: &[Message],
@@ -138,8 +138,8 @@ pub(crate) async fn transaction<S: Socket>(
     Ok(first.map(|(index, error)| (index.saturating_sub(1), error)))
 }
 
-/// Commits units without those that the kernel refuses, which go into `refusals`. If an error belongs to no unit, the remaining
-/// units are returned. An unanswered transaction is sent once more; repeating it does no harm.
+/// Commits element changes, and moves the ones that the kernel refuses to `refusals`. An error that no single change caused is returned
+/// with the remaining changes. An unanswered transaction is resent once, which is idempotent.
 async fn commit<'a, S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
@@ -177,7 +177,7 @@ async fn commit<'a, S: Socket>(
                 None => return Err((units, refused("change nf_tables", error))),
             };
         }
-        // The kernel names the message at fault, so from now on each element has its own.
+        // The kernel identifies only the failing message, so retry with one element per message.
         most = 1;
         if owners.len() < units.len() {
             continue;

@@ -76,9 +76,9 @@ pub(super) type SetKind = (SetFlags, u32, Option<u32>);
 pub(super) struct DumpedElement {
     pub(super) key: Vec<u8>,
     pub(super) key_end: Option<Vec<u8>>,
-    /// What its counter says, if it has one.
+    /// The element's packet count, if it has a counter.
     pub(super) packets: Option<u64>,
-    /// Whether it is the end of an interval.
+    /// Whether the element marks the end of an interval.
     pub(super) end: bool,
     pub(super) value: Option<Value>,
 }
@@ -89,11 +89,11 @@ pub(super) struct DumpedChain {
     pub(super) name: String,
     /// The hook, for a base chain.
     pub(super) hook: Option<BaseHook>,
-    /// The interfaces of that hook.
+    /// The interfaces to which the chain's hook is attached.
     pub(super) devices: BTreeSet<String>,
-    /// How many references it has.
+    /// The chain's reference count: its rules plus the jumps to it.
     pub(super) uses: Option<u32>,
-    /// Its policy is to drop. None of ours has that.
+    /// Whether the chain's policy is drop. ferrolb never sets that policy.
     pub(super) drops: bool,
 }
 
@@ -114,13 +114,13 @@ pub(super) fn generation(payload: &[u8]) -> Result<Option<u32>, Malformed> {
     Ok(object(payload)?.be32(GEN_ID))
 }
 
-/// Whether a table has been taken off its hooks.
+/// Whether a table is dormant, which detaches its chains from their hooks.
 pub(super) fn is_dormant(payload: &[u8]) -> Result<bool, Malformed> {
     let flags = find(behind(payload, HEADER)?, TABLE_FLAGS)?.and_then(be32_of);
     Ok(TableFlags::from_bits_retain(flags.unwrap_or(0)).contains(TableFlags::Dormant))
 }
 
-/// A set of `table`.
+/// Decodes a set's name and type. `None` if the set is not in `table`.
 pub(super) fn set(payload: &[u8], table: TableId) -> Result<Option<(String, SetKind)>, Malformed> {
     let Some(block) = ours(payload, table)? else {
         return Ok(None);
@@ -131,7 +131,7 @@ pub(super) fn set(payload: &[u8], table: TableId) -> Result<Option<(String, SetK
     Ok(block.text(SET_NAME).map(|name| (name.to_owned(), kind)))
 }
 
-/// A chain of `table`.
+/// Decodes a chain. `None` if the chain is not in `table`.
 pub(super) fn chain(payload: &[u8], table: TableId) -> Result<Option<DumpedChain>, Malformed> {
     ours(payload, table)?.map_or(Ok(None), |block| any_chain(&block))
 }
@@ -152,7 +152,7 @@ fn any_chain(block: &Attributes<'_>) -> Result<Option<DumpedChain>, Malformed> {
     }))
 }
 
-/// A base chain of any table that drops what none of its rules accepts, if it filters what IPVS handles.
+/// Decodes a base chain of any table, if its policy is drop and it filters IP traffic at input, forward or output.
 pub(super) fn strict_chain(payload: &[u8]) -> Result<Option<StrictChain>, Malformed> {
     let family = match payload.first().copied().map(NetfilterProtoFamily::from) {
         Some(NetfilterProtoFamily::Inet) => "inet",
@@ -183,13 +183,13 @@ pub(super) fn strict_chain(payload: &[u8]) -> Result<Option<StrictChain>, Malfor
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DumpedRule {
     pub(super) chain: String,
-    /// If it is one of ours.
+    /// The fingerprint in the rule's user data, if ferrolb wrote the rule.
     pub(super) fingerprint: Option<u64>,
-    /// What its counter says, if it has one.
+    /// The rule's packet count, if it has a counter.
     pub(super) packets: Option<u64>,
 }
 
-/// A rule of `table`.
+/// Decodes a rule. `None` if the rule is not in `table`.
 pub(super) fn rule(payload: &[u8], table: TableId) -> Result<Option<DumpedRule>, Malformed> {
     let Some(block) = ours(payload, table)? else {
         return Ok(None);

@@ -32,11 +32,11 @@ use super::table_id::TableId;
 /// `NFTA_LIST_ELEM`.
 const LIST_ELEM: u16 = 1;
 
-/// A key in bytes.
+/// An encoded set element key.
 type Bytes = SmallVec<[u8; 64]>;
 
-/// Writes the entries of a list that add (`true`) or delete an element. A range in a tree of bounds takes two. `None` if the element
-/// does not fit the set.
+/// Appends the netlink list entries that add or delete an element. A range in a single-field interval set takes two entries. `None` if the
+/// element does not match the set's type.
 pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bool) -> Option<()> {
     let (first, last) = bounds(set.key, &element.key)?;
     if first != last && !set.interval {
@@ -79,7 +79,7 @@ pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bo
             None => {}
         }
     });
-    // Without an end: up to the last possible address.
+    // A range that extends to the highest address has no end element.
     if set.interval
         && set.key.len() == 1
         && let Some(end) = plus_or_minus_one(&last, u8::overflowing_add)
@@ -104,7 +104,7 @@ pub(super) fn message(table: TableId, set: &SetDef, entries: Block, add: bool) -
     }
 }
 
-/// What a message about these entries consists of.
+/// Builds the body of a set element message from encoded entries.
 pub(super) fn list(table: TableId, set: &SetDef, entries: Block) -> SetElementMessage {
     SetElementMessage {
         attributes: vec![
@@ -174,7 +174,7 @@ fn bounds(fields: &[Field], key: &ElementKey) -> Option<(Bytes, Bytes)> {
     Some((first, last))
 }
 
-/// The last name that begins with a prefix.
+/// The highest interface name with this prefix: the prefix padded with 0xff.
 fn filled(prefix: InterfaceName) -> [u8; InterfaceName::SIZE] {
     prefix.bytes().map(|b| if b == 0 { u8::MAX } else { b })
 }

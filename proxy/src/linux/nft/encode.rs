@@ -78,7 +78,7 @@ pub(super) fn is_key_type(number: u32, key: &[Field]) -> bool {
     number == own || key.last() == Some(&Field::Slot) && number == own ^ TYPE_MARK ^ TYPE_INTEGER
 }
 
-/// Fields of a concatenation fill whole registers.
+/// Rounds a field's length up to whole 32-bit registers, as a concatenated key requires.
 fn field_len(len: u32) -> u32 {
     len.next_multiple_of(4)
 }
@@ -116,7 +116,7 @@ pub(super) fn comment(out: &mut Vec<u8>, kind: u8, text: &str) {
     udata(out, kind, &value);
 }
 
-/// Puts a dormant table back on its hooks.
+/// The message that clears a table's dormant flag, which reattaches its chains to their hooks.
 pub(super) fn wake_table(table: TableId) -> Message {
     let mut message = table.table();
     let flags = TableAttribute::Flags(TableFlags::empty());
@@ -185,7 +185,7 @@ pub(super) fn new_set(table: TableId, set: &SetDef, id: u32) -> Message {
         SetAttribute::Id(id),
     ]);
     let mut data = Vec::new();
-    // `nft` calls the bytes of a name host order.
+    // `nft` treats interface names as host byte order.
     let order = match set.key {
         [Field::Interface | Field::InterfaceIndex | Field::Mark | Field::Class] => HOST_ENDIAN,
         _ => BIG_ENDIAN,

@@ -30,11 +30,11 @@ const RTN_LOCAL: u32 = 2;
 
 /// A set inside one rule (`icmp type { ... }`).
 pub(super) struct AnonymousSet {
-    /// Its number in the transaction.
+    /// The set's ID within the transaction.
     pub(super) id: u32,
-    /// `nft`'s type number of its keys.
+    /// `nft`'s type number for the set's keys.
     pub(super) key_type: u32,
-    /// Its elements, one byte each.
+    /// The set's elements, one byte each.
     pub(super) keys: &'static [u8],
 }
 
@@ -207,7 +207,7 @@ fn change(selector: Selector, mask: u32, xor: u32, out: &mut Vec<Expression>) {
     out.extend(store(selector));
 }
 
-/// Returns the register of the value, which is the first 128-bit register after the key.
+/// Loads a set element's key and value. Returns the value's register, which is the first 128-bit register after the key.
 fn load_element(
     key: &[Selector],
     data: Option<Selector>,

@@ -24,7 +24,7 @@ const SUBSYSTEM: u16 = 0x0a00;
 /// Elements by key and end flag: the value, and the whole element.
 type Elements = BTreeMap<(Vec<u8>, Vec<u8>), (Option<Vec<u8>>, Vec<u8>)>;
 
-/// The table.
+/// An in-memory nf_tables with a single table.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct FakeTables {
     table: Option<Vec<u8>>,
@@ -33,7 +33,7 @@ pub(crate) struct FakeTables {
     rules: Vec<(String, Vec<u8>)>,
     elements: BTreeMap<String, Elements>,
     generation: u32,
-    /// How many dumps of large sets a resize still disturbs.
+    /// The number of upcoming dumps of large sets that a simulated hash table resize corrupts.
     resizes: usize,
 }
 
@@ -62,7 +62,6 @@ fn field(block: &[u8], wanted: u16) -> Option<Vec<u8>> {
 }
 
 impl FakeTables {
-    /// The elements of a set.
     pub(crate) fn elements(&self, set: &SetDef, chains: &[&'static str]) -> BTreeSet<Element> {
         let raws = self.lists(set.name).into_iter().flat_map(|(_, payload)| {
             let list = object(&payload).unwrap().nested(LIST_ELEMENTS);
@@ -71,7 +70,7 @@ impl FakeTables {
         elements(set, raws.collect())
     }
 
-    /// So many dumps repeat their first part in place of their last.
+    /// Simulates a hash table resize: the next `dumps` set dumps repeat their first message instead of sending their last.
     pub(crate) fn resize_during(&mut self, dumps: usize) {
         self.resizes = dumps;
     }
@@ -95,7 +94,7 @@ impl FakeTables {
         }
     }
 
-    /// How many rules there are.
+    /// The number of rules in the table.
     pub(crate) fn rules(&self) -> usize {
         self.rules.len()
     }

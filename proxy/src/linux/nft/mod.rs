@@ -1,8 +1,8 @@
-//! The table in the kernel's nf_tables. Its static part goes in one transaction, and its elements go in one transaction per
+//! Manages one nftables table. Its static part (sets, chains and rules) takes one transaction, and set elements take one transaction per
 //! batch.
 //!
 //! Rules are replaced without touching elements, and only if they differ from the desired ones. Nothing is ever flushed. A
-//! transaction fails as a whole, and the kernel names the messages at fault. Those are removed (or replaced, if an element exists
+//! transaction fails as a whole, and the kernel names the messages at fault. These messages are removed (or replaced, if an element exists
 //! with another value), and the rest is sent again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,10 +44,10 @@ pub(crate) use table_id::{TableRef, query_all};
 /// Elements by set.
 pub(crate) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;
 
-/// How often the static part is read and updated at most if the kernel does not answer.
+/// The maximum number of attempts to write the table's sets, chains and rules if the kernel does not answer.
 const MAX_PREPARE_TRIES: usize = 2;
 
-/// nf_tables of one network namespace.
+/// A netlink client for one nftables table in one network namespace.
 #[derive(Debug)]
 pub(crate) struct Nft<S> {
     channel: Channel<S>,
@@ -56,7 +56,7 @@ pub(crate) struct Nft<S> {
     chains: Vec<&'static str>,
     /// Generation of the ruleset in which the table was last found intact.
     intact: Option<u32>,
-    /// Generation in which its elements were last found right.
+    /// The ruleset generation in which the table's set elements were last verified.
     verified: Option<u32>,
     /// How many packets each chain had counted when it was last read.
     last_counts: BTreeMap<&'static str, u64>,
@@ -70,7 +70,7 @@ impl Nft<NetlinkSocket> {
 }
 
 impl<S: Socket> Nft<S> {
-    /// The same, over an existing channel.
+    /// Like `open`, with an existing netlink channel.
     pub(crate) fn over(channel: Channel<S>, table: Table) -> Self {
         let chains = table.chains.iter().map(|c| c.name).collect();
         Self {
@@ -94,7 +94,7 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// Reads the static part. The chains that an earlier agent has made for timeouts become a part of the desired table.
+    /// Reads the table's sets, chains and rules. Adopts into the desired table the affinity timeout chains of an earlier agent.
     async fn present(&mut self) -> Result<LoadedRuleset, KernelError> {
         let present = read::present(&mut self.channel, self.id).await?;
         for name in present.chain_names() {
@@ -106,7 +106,7 @@ impl<S: Socket> Nft<S> {
         Ok(present)
     }
 
-    /// Adds the chain of a timeout if the table lacks it. If that fails, so does the element that needs it, and the table is repaired.
+    /// Adds an affinity timeout chain if it is missing. On failure, the element that needs the chain fails too, which triggers a repair.
     async fn add_timeout_chain(&mut self, name: &'static str) {
         let Some(chain) = timeouts::missing_chain(&self.table, name) else {
             return;
@@ -120,7 +120,7 @@ impl<S: Socket> Nft<S> {
         let _ = self.transaction(&messages).await;
     }
 
-    /// Creates or updates the static part.
+    /// Creates or updates the table's sets, chains and rules.
     pub(crate) async fn prepare(&mut self) -> Result<(), KernelError> {
         let mut tries = 1..=MAX_PREPARE_TRIES;
         loop {
@@ -138,7 +138,7 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// Whether the kernel would take the whole table. The transaction has no end, so nothing changes (as with `nft --check`).
+    /// Checks that the kernel would accept the whole table. The transaction is never committed, as with `nft --check`.
     pub(crate) async fn check(&mut self) -> Result<(), KernelError> {
         self.exists().await?;
         let mut all = vec![begin()];
@@ -156,7 +156,7 @@ impl<S: Socket> Nft<S> {
         Ok(!present.map_err(unsupported)?.is_empty())
     }
 
-    /// Turns what is present into the desired table.
+    /// Updates the kernel's table from the state `present` to the desired state.
     async fn update(&mut self, present: &LoadedRuleset) -> Result<(), KernelError> {
         // The kernel does not let one transaction change both the flags of a table and its base chains.
         if present.is_dormant()
@@ -202,7 +202,7 @@ impl<S: Socket> Nft<S> {
         Ok(())
     }
 
-    /// The elements of every existing set, and whether the static part is complete.
+    /// Reads the elements of the sets that the proxy programs. Also returns whether the table's sets, chains and rules are as desired.
     pub(crate) async fn read(&mut self) -> Result<(Elements, bool), KernelError> {
         let present = self.present().await.map_err(unsupported)?;
         let mut out = BTreeMap::new();
@@ -216,10 +216,10 @@ impl<S: Socket> Nft<S> {
         Ok((out, present.is(&self.table)))
     }
 
-    /// Whether the table is complete and has these elements. The elements are read only if a ruleset of
-    /// the network namespace has changed since they were last found right.
+    /// Whether the table is complete and has the elements `held`. The elements are read only if a ruleset of
+    /// the network namespace has changed since they were last verified.
     pub(crate) async fn verify(&mut self, held: &Elements) -> Result<bool, KernelError> {
-        // Read first: a change in between gets a later generation.
+        // Read the generation first, so that a concurrent change gets a later generation.
         let now = read::generation(&mut self.channel).await?;
         let present = self.present().await?;
         if !present.is(&self.table) {
@@ -237,12 +237,12 @@ impl<S: Socket> Nft<S> {
         Ok(true)
     }
 
-    /// The packets that the rules of a chain have counted together.
+    /// The sum of the packet counters in a chain.
     pub(crate) async fn counted(&mut self, chain: &str) -> Result<u64, KernelError> {
         read::counted(&mut self.channel, self.id, chain).await
     }
 
-    /// The elements of a set that rules fill, each with its count. Some may be missing or come twice.
+    /// Reads a dynamic set's keys and packet counts. Concurrent changes may cause missing or duplicate elements.
     pub(crate) async fn learned(
         &mut self,
         set: &str,
@@ -284,7 +284,7 @@ impl<S: Socket> Nft<S> {
         Ok(before.is_some_and(|before| now > before))
     }
 
-    /// Empties the maps that rules fill. `purpose` names the operation in an error.
+    /// Flushes the table's dynamic maps. `purpose` names the operation in an error.
     pub(crate) async fn flush_learned_maps(&mut self, purpose: &str) -> Result<(), KernelError> {
         let learned = self
             .table
@@ -300,7 +300,7 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// The base chains of all tables that drop what none of their rules accepts.
+    /// The base chains with the policy drop, in all tables.
     pub(crate) async fn strict_chains(&mut self) -> Result<Vec<StrictChain>, KernelError> {
         read::strict_chains(&mut self.channel).await
     }
@@ -308,7 +308,7 @@ impl<S: Socket> Nft<S> {
     /// Whether the base chains work, have the right number of rules, and are not a reloaded copy. This takes one request while nobody
     /// changes any ruleset in the network namespace, and about one more for each base chain after a change. It reads no elements.
     pub(crate) async fn intact(&mut self) -> Result<bool, KernelError> {
-        // Read before the chains: a change in between gets a later generation.
+        // Read the generation before the chains, so that a concurrent change gets a later generation.
         let now = read::generation(&mut self.channel).await?;
         if now.is_some() && now == self.intact {
             return Ok(true);
@@ -337,7 +337,7 @@ impl<S: Socket> Nft<S> {
         Ok(true)
     }
 
-    /// Adds and deletes elements in one transaction and skips all other operations. Returns those that were not done.
+    /// Applies the set element operations in one transaction and skips all others. Returns the index and error of each failed operation.
     pub(crate) async fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
         for op in ops {
             if let Op::AddElement(_, element) = op
@@ -350,7 +350,7 @@ impl<S: Socket> Nft<S> {
         commit::apply(&mut self.channel, &self.table, ops).await
     }
 
-    /// The same. If nobody else has changed a ruleset, the next [`Nft::verify`] still need not read the elements.
+    /// Like `apply`, but lets the next [`Nft::verify`] skip reading the elements if no other transaction has changed the ruleset.
     pub(crate) async fn apply_verified(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
         let Some(before) = self.verified.take() else {
             return self.apply(ops).await;
@@ -416,7 +416,7 @@ impl<S: Socket> Nft<S> {
     }
 }
 
-/// A kernel without nf_tables answers all of its messages with EINVAL or EOPNOTSUPP.
+/// Converts EINVAL and EOPNOTSUPP to a missing-feature error, because a kernel without nf_tables answers every request with one of them.
 fn unsupported(error: KernelError) -> KernelError {
     match error {
         KernelError::Refused { source, .. }
@@ -434,7 +434,7 @@ fn unsupported(error: KernelError) -> KernelError {
     }
 }
 
-/// The kernel refuses a rule with ENOENT if it lacks one of the expressions, and a chain if it lacks its type.
+/// Builds the error for a refused rule or chain. ENOENT means that the kernel is missing an expression or the chain type.
 fn rule_refused(message: Option<&Message>, error: io::Error) -> KernelError {
     if error.raw_os_error() == Some(Errno::ENOENT as i32) {
         return KernelError::Missing {

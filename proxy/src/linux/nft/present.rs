@@ -1,4 +1,4 @@
-//! The static part of our table as it was found in the kernel, and how it differs from the desired one. Pure.
+//! Compares a table's sets, chains and rules in the kernel with the desired table. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +11,15 @@ use super::table_id::TableId;
 /// Sets in a transaction are numbered; anonymous sets start here.
 const FIRST_ANONYMOUS_SET_ID: u32 = 1000;
 
-/// The static part as found in the kernel.
+/// A table's sets, chains and rules as read from the kernel, without set elements.
 #[derive(Debug, Default)]
 pub(super) struct LoadedRuleset {
     is_dormant: bool,
     /// Sets by name.
     sets: BTreeMap<String, SetKind>,
-    /// Chains by name, with the hook if it is a base chain that accepts what no rule decides, and with its interfaces.
+    /// Chains by name, each with its hook and interfaces. The hook is set only for a base chain with the policy accept.
     chains: BTreeMap<String, (Option<BaseHook>, BTreeSet<String>)>,
-    /// Those of each chain are in their order.
+    /// The table's rules, in order within each chain.
     rules: Vec<DumpedRule>,
 }
 
@@ -78,7 +78,7 @@ impl LoadedRuleset {
         expected.eq(present.map(|rule| rule.fingerprint))
     }
 
-    /// Whether the static part is complete and unchanged.
+    /// Whether the kernel's table is active and has all sets, chains and rules of `table`, unchanged.
     pub(super) fn is(&self, table: &Table) -> bool {
         !self.is_dormant
             && table.sets.iter().all(|s| self.has_set(s))
@@ -88,7 +88,7 @@ impl LoadedRuleset {
                 .all(|c| self.has_chain(c) && self.has_rules(c))
     }
 
-    /// The messages that turn what is present into the desired table.
+    /// The messages that turn the kernel's table into the desired table.
     pub(super) fn difference(&self, table: &Table) -> Vec<Message> {
         let name = TableId::of(table);
         let mut out = vec![encode::new_table(name)];
@@ -105,7 +105,7 @@ impl LoadedRuleset {
                 .filter(|c| there(c.name))
                 .map(|c| encode::flush_chain(name, c.name)),
         );
-        // Chains that the table no longer has release what they used.
+        // Flush obsolete chains, to release the sets and chains that their rules reference.
         out.extend(
             self.chains
                 .keys()
@@ -162,7 +162,7 @@ fn has_chain_named(table: &Table, name: &str) -> bool {
     table.chains.iter().any(|chain| chain.name == name)
 }
 
-/// What the counters of a chain say, in the order of its rules.
+/// The packet counts of a chain's counters, in rule order.
 pub(super) fn counters(rules: &[DumpedRule], chain: &str) -> impl Iterator<Item = u64> {
     let of_chain = rules.iter().filter(move |rule| rule.chain == chain);
     of_chain.filter_map(|rule| rule.packets)

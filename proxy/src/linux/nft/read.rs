@@ -1,4 +1,4 @@
-//! Reads what the kernel holds of our table: sets, chains, fingerprints of rules, elements.
+//! Reads a table's sets, chains, rule fingerprints and set elements from the kernel.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -14,9 +14,9 @@ use super::present::{LoadedRuleset, counters};
 use super::rule::{Element, ElementKey, SetDef};
 use super::table_id::{TableId, query_all};
 
-/// How often a set is read at most while the kernel resizes it.
+/// The maximum number of attempts to dump a set while the kernel resizes it.
 const MAX_SET_DUMP_TRIES: u32 = 8;
-/// The pause before the second try. It doubles.
+/// The initial backoff before a set dump is retried. The backoff doubles with each attempt.
 const FIRST_RESIZE_WAIT: Duration = Duration::from_millis(10);
 
 /// Any transaction interrupts a dump. So long dumps hold this lock for reading, and a thread with many transactions takes it for writing.
@@ -33,7 +33,7 @@ pub(super) async fn generation<S: Socket>(
         .map_err(|e| refused("read the generation of nf_tables", e))
 }
 
-/// Whether `table` exists, but has been taken off its hooks.
+/// Whether `table` exists but is dormant, and so sees no packets.
 pub(super) async fn is_dormant<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
@@ -62,7 +62,7 @@ pub(super) async fn uses<S: Socket>(
     }
 }
 
-/// Reads the static part of `table`. Objects of other tables, which the kernel may send too, are omitted.
+/// Reads the sets, chains and rules of `table`. Objects of other tables, which the kernel may send too, are omitted.
 pub(super) async fn present<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
@@ -97,7 +97,7 @@ pub(super) async fn present<S: Socket>(
     Ok(LoadedRuleset::new(is_dormant, sets, chains, rules))
 }
 
-/// What the counters of one chain say together.
+/// The sum of the packet counters in a chain.
 pub(super) async fn counted<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
@@ -107,7 +107,7 @@ pub(super) async fn counted<S: Socket>(
     Ok(counters(&rules, chain).sum())
 }
 
-/// Reads the rules of `table` alone, or of one of its chains, with what they have counted.
+/// Reads the rules of `table`, or of one of its chains, with their packet counts.
 pub(super) async fn rules<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
@@ -124,7 +124,7 @@ pub(super) async fn rules<S: Socket>(
     rules.await
 }
 
-/// The base chains of all tables that drop what none of their rules accepts.
+/// The base chains with the policy drop, in all tables.
 pub(super) async fn strict_chains<S: Socket>(
     channel: &mut Channel<S>,
 ) -> Result<Vec<StrictChain>, KernelError> {
@@ -141,8 +141,9 @@ pub(super) async fn strict_chains<S: Socket>(
 
 /// Reads the elements of a set. `chains` lists the chain names that verdicts may have.
 ///
-/// The kernel resizes a hash table some time after its elements came or went. That changes their order, and a dump that is under way
-/// resumes by position without `NLM_F_DUMP_INTR` (`nft_rhash_walk`). For each element that it then misses, it has another one twice.
+/// The kernel resizes a hash table some time after its elements are added or removed. That changes their order, and a dump that is under
+/// way resumes by position without `NLM_F_DUMP_INTR` (`nft_rhash_walk`). For each element that it then misses, it returns another one
+/// twice.
 pub(super) async fn elements_of<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,
@@ -161,8 +162,8 @@ pub(super) async fn elements_of<S: Socket>(
     Err(refused(what, std::io::ErrorKind::Interrupted.into()))
 }
 
-/// The keys of a set that rules fill, each with the packets that it has counted. The set may change meanwhile, so some may be missing or
-/// come twice. The dump ends once it has `enough`.
+/// Reads a dynamic set's keys and packet counts. Concurrent changes may cause missing or duplicate elements. The dump stops once it has
+/// `enough` elements.
 pub(super) async fn learned<S: Socket>(
     channel: &mut Channel<S>,
     table: TableId,

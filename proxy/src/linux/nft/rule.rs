@@ -1,6 +1,6 @@
-//! The vocabulary of the nftables table: sets, chains, statements.
+//! The data model of an nftables table: sets, chains, statements.
 //!
-//! It is far enough above netlink to be readable, and far enough below `nft` to be encoded without a parser. The netlink encoder
+//! The model is far enough above netlink to be readable, and far enough below `nft` to be encoded without a parser. The netlink encoder
 //! lowers it to expressions, and the in-memory kernel interprets it. Both work from the same value.
 
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ pub enum Field {
     Mark,
     /// `classid`, the type of [`Selector::Priority`].
     Class,
-    /// The integer that a [`Slot`] gives. It follows an address, a protocol and a port.
+    /// The endpoint index that a [`Slot`] computes. In a key, this field follows an address, a protocol and a port.
     Slot,
     /// `iface_index`.
     InterfaceIndex,
@@ -72,7 +72,7 @@ pub struct SetDef {
     pub data: Option<Data>,
     /// Whether keys may be ranges (`flags interval`).
     pub interval: bool,
-    /// `Some`: rules fill it, with at most so many elements (`flags dynamic`). Those of a map expire, and those of a set count.
+    /// The size limit, if rules fill the set (`flags dynamic`). Elements of a dynamic map expire; elements of a dynamic set have counters.
     pub learns: Option<u32>,
     /// After how many seconds an element expires, unless a rule says otherwise.
     pub timeout: Option<u32>,
@@ -92,7 +92,7 @@ impl SetDef {
         }
     }
 
-    /// A set or map without ranges, which no rule fills.
+    /// A set or map without the `interval` and `dynamic` flags.
     pub(crate) fn plain(
         name: &'static str,
         key: &'static [Field],
@@ -124,7 +124,7 @@ pub enum Key {
     Port(u16),
     /// The interface of this name.
     Interface(InterfaceName),
-    /// All interfaces whose names begin so (interval sets only).
+    /// All interfaces with this name prefix (interval sets only).
     Interfaces(InterfaceName),
     /// A mark, a `classid`, a slot, a bucket or the index of an interface.
     Number(u32),
@@ -144,7 +144,7 @@ impl Key {
         }
     }
 
-    /// The addresses of a network.
+    /// The key that covers all addresses of a CIDR.
     pub fn net(net: &IpNet) -> Self {
         let net = net.trunc();
         Self::range(net.network(), net.broadcast())
@@ -182,7 +182,7 @@ enum Parts {
 }
 
 impl ElementKey {
-    /// The parts.
+    /// The fields of the concatenated key, in order.
     pub fn parts(&self) -> impl Iterator<Item = Key> + '_ {
         let server = |addr, protocol, port, number| {
             [
@@ -207,7 +207,7 @@ impl ElementKey {
         few.into_iter().flatten().chain(others.iter().copied())
     }
 
-    /// Address, protocol and port, if these are the parts.
+    /// The key as an IP, protocol and port, if it consists of exactly these fields.
     pub fn server(&self) -> Option<(IpAddr, Protocol, u16)> {
         match self.0 {
             Parts::Server(addr, protocol, port) => Some((addr, protocol, port)),
@@ -256,7 +256,7 @@ impl FromIterator<Key> for ElementKey {
 /// An element of a set or map, identified by its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Element {
-    /// Its key.
+    /// The element's key.
     pub key: ElementKey,
     /// Value, for maps.
     pub value: Option<Value>,
@@ -297,7 +297,7 @@ pub struct Hook {
     pub nat: bool,
 }
 
-/// Hooks. All but the last are of the family `inet`.
+/// Netfilter hooks. `Ingress` belongs to the `netdev` family, and the others to `inet`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HookPoint {
     /// `prerouting`.
@@ -327,7 +327,7 @@ pub struct Chain {
     pub rules: Vec<Rule>,
 }
 
-/// A table with all its static parts.
+/// The definition of an nftables table: its sets, chains and rules, without set elements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
     /// Name.
@@ -339,13 +339,13 @@ pub struct Table {
 }
 
 impl Table {
-    /// Whether its family is `netdev`.
+    /// Whether the table's family is `netdev`.
     pub fn is_netdev(&self) -> bool {
         let mut hooks = self.chains.iter().filter_map(|chain| chain.hook);
         hooks.any(|hook| hook.point == HookPoint::Ingress)
     }
 
-    /// Its family, if that is `ip` or `ip6`. Only these have `dup` to a next hop.
+    /// The IP family of an `ip` or `ip6` table. Only these table families support `dup` to a next hop.
     pub(crate) fn ip_family(&self) -> Option<Family> {
         self.sets
             .iter()
@@ -353,7 +353,7 @@ impl Table {
             .filter(|_| !self.is_netdev())
     }
 
-    /// Its family and name, as `nft` takes them.
+    /// The table's family and name, in `nft` syntax.
     pub fn title(&self) -> String {
         let family = match self.ip_family() {
             Some(Family::V4) => "ip",

@@ -13,10 +13,10 @@ use super::expr::lower;
 use super::rule::Rule;
 use super::table_id::TableId;
 
-/// Our own entry next to the comment of a rule. `nft` skips entries that it does not know.
+/// The user data type under which ferrolb stores a rule's fingerprint, next to its comment. `nft` skips unknown types.
 const UDATA_FINGERPRINT: u8 = 0xf1;
 
-/// A rule at the end of its chain, after its anonymous sets. The sets get numbers from `id` on; returns the next free one.
+/// Emits the messages that create a rule's anonymous sets and append the rule. Set IDs start at `id`; returns the next free ID.
 pub(super) fn new_rule(
     table: TableId,
     chain: &str,
@@ -68,7 +68,7 @@ pub(super) fn new_rule(
     next
 }
 
-/// A number for the source of a rule: FNV-1a over its chain, comment and expressions, the same in every build.
+/// Hashes a rule's definition: FNV-1a over its chain, comment and expressions, the same in every build.
 pub(super) fn fingerprint(chain: &str, rule: &Rule) -> u64 {
     let lowered = lower(&rule.statements, 0);
     let mut expressions = vec![0; lowered.expressions.as_slice().buffer_len()];

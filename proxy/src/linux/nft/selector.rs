@@ -72,7 +72,7 @@ fn source(selector: Selector) -> (Source, u32) {
     }
 }
 
-/// A number as the register of a selector holds it: in network order if it is from a header.
+/// Encodes a number in the width and byte order of a selector's register. Header fields use network order.
 pub(super) fn bytes(selector: Selector, number: u32) -> Vec<u8> {
     match source(selector) {
         (Source::Meta(MetaKey::PseudoRandom), _) => number.to_be_bytes().into(),
@@ -87,7 +87,7 @@ pub(super) fn bytes(selector: Selector, number: u32) -> Vec<u8> {
     }
 }
 
-/// Loads selectors into consecutive 32-bit registers. Returns the first one after them.
+/// Loads selectors into consecutive 32-bit registers. Returns the next free register.
 pub(super) fn load(mut at: u32, selectors: &[Selector], out: &mut Vec<Expression>) -> u32 {
     for selector in selectors {
         let (source, len) = source(*selector);

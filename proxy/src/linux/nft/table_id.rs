@@ -34,12 +34,12 @@ impl TableRef<'_> {
         }
     }
 
-    /// A query about the table.
+    /// Builds a read request in the table's family.
     pub(crate) fn query(self, message: NfTablesMessage) -> NetfilterMessage {
         NetfilterMessage::new(NetfilterHeader::new(self.family, 0, 0), message)
     }
 
-    /// A change of the table.
+    /// Builds a transaction message in the table's family.
     pub(crate) fn message(self, flags: u16, message: NfTablesMessage) -> Message {
         Request::new(flags, self.query(message))
     }

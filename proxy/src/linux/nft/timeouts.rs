@@ -1,12 +1,12 @@
-//! The chains that remember a client with affinity. The timeout of an element is a constant of the rule that adds it (`nft_dynset.c`), so
-//! each timeout needs a chain. Every table has those of [`TIMEOUTS`], and gets any other when an element first leads to it.
+//! The chains that record a client's session affinity. An element's timeout is a constant in the rule that adds it (`nft_dynset.c`), so
+//! each timeout needs a chain. The chains for [`TIMEOUTS`] always exist; others are added when a map element first refers to them.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::rule::{Chain, Statement, Table};
 
-/// The usual timeouts in seconds. The last is the most that Kubernetes allows.
+/// Common session affinity timeouts in seconds, with their chain names. The last is the maximum that Kubernetes allows.
 pub(crate) const TIMEOUTS: [(u32, &str); 16] = [
     (5, "remember_5s"),
     (10, "remember_10s"),
@@ -39,7 +39,7 @@ static NAMES: LazyLock<BTreeMap<u32, String>> = LazyLock::new(|| {
     names
 });
 
-/// The chain that remembers a client for at least so many seconds.
+/// The name of the chain that records a client's session affinity for at least `seconds`.
 pub fn remember(seconds: u32) -> &'static str {
     NAMES
         .range(seconds..)

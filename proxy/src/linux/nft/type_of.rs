@@ -1,7 +1,7 @@
-//! The `typeof` of a map of slots or TTLs, in the user data of `nft`.
+//! Encodes the `typeof` declaration of slot and TTL maps in `nft`'s user data.
 //!
-//! Their type has no name and no length. Without this, `nft` can neither list the elements nor load its listing. It reads these
-//! numbers from rulesets that its other versions wrote, so they are stable.
+//! Their key type has no name or length, so without `typeof`, `nft` can neither list the elements nor reload its own output. The numbers
+//! used here are stable, because `nft` reads them from rulesets that its other versions wrote.
 
 use ferrolb_api::Family;
 

@@ -1,4 +1,4 @@
-//! Which external addresses a node takes: every owner with precedence, and what the setting allows.
+//! Tests which external IPs a node serves: each kind of owner that takes precedence, and each `--external-ips` setting.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -32,7 +32,7 @@ fn tenant() -> Service {
     s
 }
 
-/// A harness with another configuration.
+/// A harness for node A, with its configuration modified by `set`.
 fn harness(set: impl FnOnce(&mut crate::config::Config)) -> Harness {
     let mut harness = Harness::on("A");
     set(&mut harness.config);
@@ -56,7 +56,7 @@ fn at(name: &str, addr: IpAddr) -> EndpointSlice {
     slice(&owner, vec![endpoint])
 }
 
-/// The changes that make each owner own the address in both families, and the words for it in the problem.
+/// For each kind of owner: its name, the changes that give it `ADDR` in both IP families, and the expected problem text.
 fn owners() -> Vec<(&'static str, Vec<Change>, &'static str)> {
     let both = [ip(ADDR), six(ip(ADDR))];
     let mut victim = service("victim");
@@ -270,7 +270,7 @@ fn on_a_nodes_own_address_only_ports_without_a_listener_are_served_and_on_that_n
         "{}",
         told[0]
     );
-    // Node A is responsible for it.
+    // The IP belongs to node A, so node B reports nothing.
     assert_eq!(
         (refusals(&b, "tenant"), problems(&b, "tenant")),
         (vec![], vec![])
@@ -328,7 +328,7 @@ fn no_service_gets_the_answers_to_connections_of_the_node_itself() {
     assert_eq!(told[0].field, "spec.externalIPs[0]");
     let message = told[0].message();
     assert!(message.contains("32768 to 60999"), "{message}");
-    // On an address that the node does not have, nobody waits for answers.
+    // Ephemeral ports cannot conflict on an IP that is not the node's own.
     let mut elsewhere = service.clone();
     elsewhere.external_ips = vec![ip("198.51.100.9")];
     harness.change(vec![upsert_service(&elsewhere)]);
@@ -422,7 +422,7 @@ fn an_address_of_an_interface_that_no_node_object_names_is_served_and_stays_wher
     harness.change(served(&s, &["a1"]));
     assert!(harness.kernel.held.addresses.is_empty());
     assert_eq!(ports_on(&harness, ADDR), [80]);
-    // It moves to another node, so it is now an ordinary external address here.
+    // The IP moves to another node, so it is now an ordinary external address here.
     harness.kernel.around.as_mut().unwrap().interfaces.clear();
     harness.audit();
     assert!(harness.kernel.held.addresses.contains(&ip(ADDR)));

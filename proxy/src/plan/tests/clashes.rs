@@ -1,4 +1,4 @@
-//! Which Service gets a key that two Services want.
+//! Tests which Service wins when two claim the same IP, port and protocol.
 
 use std::net::SocketAddr;
 
@@ -23,9 +23,9 @@ fn wanting(name: &str, kind: Reach, addr: &str) -> Service {
         External => s.external_ips = vec![ip(addr)],
         NodePort => {
             s.service_type = ServiceType::NodePort;
-            // One family, that of the address.
+            // Make the Service single-stack, in the family of `addr`.
             s.cluster_ips = vec![ip(&format!("10.96.0.{}", name.as_bytes()[0]))];
-            // Its Service port differs, so only the node port is on the node's address.
+            // The Service port differs, so only the node port is on the node's address.
             s.ports[0].port = 81;
             s.ports[0].node_port = Some(80);
         }
@@ -96,7 +96,7 @@ fn the_stronger_kind_of_address_has_a_key_whatever_names_ages_and_order() {
                 );
                 assert!(problems(&harness, names[0]).is_empty(), "{case}");
 
-                // The winner is removed and the loser gets the key. The winner returns and the loser gives it up again.
+                // The winner is removed and the loser gets the frontend. The winner returns and the loser gives it up again.
                 harness.change(vec![Change::Remove(Kind::Service, winner.key.clone())]);
                 assert_eq!(reached(&mut harness, addr), "a2", "{case}");
                 assert!(refusals(&harness, names[1]).is_empty(), "{case}");
@@ -197,7 +197,7 @@ fn a_newcomer_that_gets_nothing_makes_nobody_else_decide_anew() {
         assert_eq!(touched.services.len(), 1, "{}", s.key);
         harness.put(&touched);
     }
-    // The holder is removed. The next one gets the key, and all others are recomputed.
+    // Removing the owner passes the frontend to the next Service, and replans all other claimants.
     let touched = harness.decide(vec![Change::Remove(Kind::Service, all[0].key.clone())]);
     assert_eq!(touched.services.len(), 5);
 }

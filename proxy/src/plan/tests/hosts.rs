@@ -1,4 +1,4 @@
-//! Hosts on the networks of a node: which are strangers, and that the decision does not flap.
+//! Tests the detection of non-cluster LAN hosts that use an external IP, and that the decision does not flap.
 
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::{AddressRange, IpAddressPool};
@@ -65,7 +65,7 @@ fn an_entry_from_before_the_start_takes_no_address_from_a_service() {
     harness.change(served(&tenant(), &["a1"]));
     assert_eq!(harness.audit(), []);
     assert!(taken(&harness));
-    // The next Service that names it finds the host.
+    // The next Service that requests the IP detects the host.
     harness.change(vec![Change::Remove(Kind::Service, tenant().key.clone())]);
     harness.change(vec![upsert_service(&tenant())]);
     assert!(!taken(&harness));

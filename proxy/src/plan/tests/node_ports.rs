@@ -1,4 +1,4 @@
-//! On which addresses of a node its node ports are served.
+//! Tests on which of a node's IPs NodePorts are served.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ fn harness(addresses: &[&str]) -> Harness {
     harness
 }
 
-/// Where the node port is served.
+/// The IPs on which the NodePort is served.
 fn at(harness: &Harness) -> BTreeSet<IpAddr> {
     let servers = harness.kernel.held.servers.keys();
     let on_port = servers.filter_map(|id| match id {
@@ -115,7 +115,7 @@ fn a_restart_changes_nothing_and_nothing_is_left_of_a_service_that_goes() {
     assert_eq!(at(&harness), BTreeSet::new());
 }
 
-/// kubernetes#129147
+/// Regression test for kubernetes#129147.
 #[test]
 fn interfaces_that_cannot_be_read_cost_no_node_port() {
     let mut harness = harness(&[SECOND]);

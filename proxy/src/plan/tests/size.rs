@@ -1,4 +1,4 @@
-//! Services of any size: what is shared and what is limited.
+//! Tests endpoint sharing and limits for very large Services.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

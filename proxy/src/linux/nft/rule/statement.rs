@@ -1,4 +1,4 @@
-//! What a rule can read of a packet, and what it can do. The rules of all tables are written with these.
+//! The packet selectors, matches and actions from which all of ferrolb's nftables rules are built.
 
 use ferrolb_api::Family;
 use ferrolb_api::view::Protocol;
@@ -20,11 +20,11 @@ pub enum Selector {
     Dport,
     /// Octets of the Ethernet header: offset and length.
     Link(u32, u32),
-    /// Octets of the IP header.
+    /// Octets of the IP header: offset and length.
     Network(u32, u32),
     /// Octets of IPv6's fragment header. The rule ends here if there is none.
     Fragment(u32, u32),
-    /// Octets from the transport header on.
+    /// Octets from the start of the transport header: offset and length.
     Transport(u32, u32),
     /// `ct original ip daddr`.
     OriginalDaddr(Family),
@@ -40,9 +40,9 @@ pub enum Selector {
     CtProtocol,
     /// `ct mark`.
     CtMark,
-    /// `iifname`; for what the node itself sends, the empty name (`nft_meta.c`).
+    /// `iifname`; empty for locally generated packets (`nft_meta.c`).
     InputInterface,
-    /// `meta iif`; 0 for what the node itself sends.
+    /// `meta iif`; 0 for locally generated packets.
     InputIndex,
     /// `meta iiftype`.
     InputType,
@@ -71,7 +71,7 @@ pub(crate) const FORWARD_HOP_4: Selector = Selector::Link(4, 0);
 /// [`FORWARD_HOP_4`] for IPv6.
 pub(crate) const FORWARD_HOP_6: Selector = Selector::Link(6, 0);
 
-/// The seed of every `jhash`. It is the same on all nodes, so that they choose alike.
+/// The seed of every `jhash`. It is the same on all nodes, so that they map a client to the same slot.
 pub const HASH_SEED: u32 = 1;
 
 /// The bits of [`Selector::CtState`] and [`Selector::CtStatus`], from `nf_conntrack_common.h`.
@@ -85,7 +85,7 @@ pub(crate) mod ct {
     pub(crate) const DST_NAT: u32 = 32;
 }
 
-/// How a connection gets a number, under which a map has its endpoint.
+/// How a rule computes a connection's slot: the index under which a DNAT map stores the endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Slot {
     /// `numgen random mod N`.
@@ -121,7 +121,7 @@ pub enum Statement {
     L4Proto(Protocol),
     /// `fib saddr type local` (true) or `fib saddr type != local` (false).
     SourceIsLocal(bool),
-    /// The same for `fib daddr`.
+    /// `fib daddr type local` (true) or `fib daddr type != local` (false).
     DestinationIsLocal(bool),
     /// `oifname`.
     OutputInterface(&'static str),
@@ -138,7 +138,7 @@ pub enum Statement {
     SetBits(Selector, u32),
     /// `selector set selector & bits`.
     KeepBits(Selector, u32),
-    /// `first set second`.
+    /// Copies the second selector's value into the first (`first set second`).
     Assign(Selector, Selector),
     /// `selector set key map @map`. The rule ends here if the map lacks the key.
     FromMap(Selector, &'static [Selector], &'static str),
@@ -164,14 +164,14 @@ pub enum Statement {
     Masquerade(u16, u16),
     /// `dnat to ip daddr . meta l4proto . th dport . SLOT map @map`. The rule ends here if the slot is empty.
     Dnat(Family, Slot, &'static str),
-    /// `dnat ip to ip daddr`: fixes the NAT of a flow without changing it.
+    /// `dnat ip to ip daddr`: pins a flow's NAT binding without changing its destination.
     DnatToSelf(Family),
     /// `fwd to iif`, or `fwd to iif map @map`.
     Forward(Option<&'static str>),
 }
 
 impl Statement {
-    /// The key that it reads and the set or map for it, if it has any.
+    /// The key and the name of the set or map that this statement accesses, if any.
     pub fn lookup(&self) -> Option<(&'static [Selector], &'static str)> {
         match *self {
             Self::InSet(key, set, _)
