@@ -1,4 +1,4 @@
-//! `ferrolb check`: whether this machine can run a node or runs it well, or whether a cluster is ready for ferrolb or runs it well. It changes nothing, but the kernel may load its modules.
+//! `ferrolb check`: preflight and health checks for this machine or a cluster. Changes nothing, but the kernel may load modules.
 
 mod agent;
 mod replies;
@@ -66,7 +66,7 @@ pub(crate) struct CheckArgs {
     output: Output,
 }
 
-/// Prints what is there and what is missing. Something missing is an error, so that scripts notice it.
+/// Runs and prints the checks. A failed check returns an error, so that scripts notice.
 pub(crate) fn main(args: &CheckArgs) -> Result<(), Error> {
     let runtime = api::runtime()?;
     let steps = match args.target.names_cluster() {
@@ -119,7 +119,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     };
     let (node, of_agent) = (asked.as_ref().ok(), agent::check(&asked));
     let running = || Proxy::from_str(&node?.proxy, false).ok();
-    // An agent that cannot be asked may have either datapath.
+    // An agent that cannot be queried may use either datapath.
     let unknown = of_agent.first().map(|_| Proxy::Auto);
     let proxy = args.proxy.or_else(running).or(unknown);
     let proxy = proxy.unwrap_or(Proxy::Ipvs);
@@ -146,7 +146,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     steps
 }
 
-/// The steps about the kernel and the rights of this process, and the datapath that they are for.
+/// Checks the kernel and this process's capabilities. Also returns the datapath that was checked.
 pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
     let ours = proxy.mode().is_ours();
     let mut steps = vec![rights(ours)];
@@ -169,7 +169,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
         };
         let (mark, says) = match found.as_ref().map(|found| found.problem()) {
             Ok(None) => (Mark::Good, String::new()),
-            // It can be removed once ferrolb serves.
+            // Only a warning: kube-proxy's rules can be removed once ferrolb serves.
             Ok(Some(problem)) => (Mark::Warning, problem),
             Err(_) => (Mark::Unknown, String::new()),
         };
@@ -207,13 +207,13 @@ fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckSt
     CheckStep { title, mark, says }
 }
 
-/// Whether this process may do what a node does.
+/// Checks that this process has an agent's capabilities. `ours`: ferrolb is the proxy, which also needs `CAP_NET_ADMIN`.
 fn rights(ours: bool) -> CheckStep {
     let title = "this process has the rights of a node";
     let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let has = text.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let has = has.and_then(|has| u64::from_str_radix(has.trim(), 16).ok());
-    // What cannot be read is not there.
+    // Capabilities that cannot be read count as missing.
     let has = has.unwrap_or_default();
     let needs = [
         (NET_RAW, "CAP_NET_RAW", true),

@@ -1,7 +1,7 @@
-//! `ferrolb drain` and `ferrolb undrain`: other nodes take over the load-balancer addresses of a node, before its maintenance.
+//! `ferrolb drain` and `ferrolb undrain`: move a node's VIPs to other nodes before maintenance.
 //!
-//! On the machine itself, a file in the node's state folder says so. In a cluster it is an annotation of the Node, which every agent
-//! reads. Both last until they are taken back.
+//! A local drain is stored as a file in the agent's state directory. In a cluster, a drain is a Node annotation, which every agent
+//! reads. Both persist until `ferrolb undrain`.
 
 pub(crate) mod connections;
 
@@ -24,11 +24,11 @@ use crate::error::{Error, print};
 use crate::nodes;
 use crate::status;
 
-/// How often to look whether addresses are left.
+/// How often to poll the progress of a drain.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a node may take to notice the command.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many addresses or Services a sentence names.
+/// The maximum number of VIPs or Services listed in a message.
 const MAX_NAMED_ITEMS: usize = 5;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -125,7 +125,7 @@ pub(crate) struct DrainArgs {
 }
 
 impl DrainArgs {
-    /// Until when to wait for connections, from now on.
+    /// The deadline for connections to end, counted from now. `None` without `--wait`.
     fn deadline(&self) -> Option<Instant> {
         self.wait.then(|| Instant::now() + self.timeout)
     }
@@ -136,7 +136,7 @@ pub(crate) fn drain(args: &DrainArgs) -> Result<(), Error> {
     change(&args.choice, Some(args))
 }
 
-/// Takes that back.
+/// Cancels a node's drain.
 pub(crate) fn undrain(choice: &NodeChoice) -> Result<(), Error> {
     change(choice, None)
 }
@@ -162,7 +162,7 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
         .as_deref()
         .unwrap_or(Path::new(DEFAULT_SOCKET));
     if let Err(error) = status::node(socket) {
-        // A node that runs holds the lock. Whoever cannot ask it does not know whether it still announces anything.
+        // A running agent holds the lock. If that agent cannot be queried, it may still be announcing VIPs.
         if StateLock::take(state).is_err() {
             return Err(Error::Failed(format!(
                 "{error}. The node on this machine {} drained, but it is not known what it still announces",
@@ -263,7 +263,7 @@ fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Resu
     print(text.as_bytes())
 }
 
-/// Waits until nothing is left, and shows how much there is. `what`: addresses, or Services.
+/// Waits until `left` returns an empty set, and prints the progress. `what` names the items: addresses or Services.
 fn wait(
     args: &DrainArgs,
     node: &str,

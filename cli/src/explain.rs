@@ -1,4 +1,4 @@
-//! `ferrolb explain`: the way from a Service to its clients, step by step, up to the first fault.
+//! `ferrolb explain`: traces the path between a Service and its clients, step by step, up to the first fault.
 
 mod answer;
 mod ask;
@@ -120,7 +120,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     }
 }
 
-/// Asks the node on this machine.
+/// Explains the Service `wanted` from the local agent's status.
 fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let status = status::node(&args.target.socket)?;
     if let Some(plane) = &status.control_plane {
@@ -174,7 +174,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     Ok(explanation)
 }
 
-/// Asks the API of a cluster, and through it the nodes.
+/// Explains the Service `wanted` from the Kubernetes API, and from the agents through pod exec.
 async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let connection = cluster::connect(&args.target).await?;
     let status = cluster::gather(&connection, &args.target.scope()).await?;
@@ -256,7 +256,7 @@ fn absent(service: &str, names: &[String], problems: &[Problem]) -> String {
     }
 }
 
-/// One line for each step, and what is wrong around it.
+/// Renders an explanation: one line per step, then the related problems.
 fn text(explanation: &Explanation) -> String {
     let head = |key: &str| format!("Service {}\n\n", harmless(key));
     let head = explanation.service.as_deref().map(head);

@@ -1,4 +1,4 @@
-//! `ferrolb migrate`: what is needed once, on the way from other programs to ferrolb.
+//! `ferrolb migrate`: one-time tasks for moving from another load balancer or kube-proxy to ferrolb.
 
 pub(crate) mod apply;
 mod cluster;
@@ -94,7 +94,7 @@ pub(crate) struct CheckArgs {
     output: Output,
 }
 
-/// Prints what is there and what would change.
+/// Prints the components that ferrolb would replace in the cluster, and the effects of migrating.
 pub(crate) fn check(args: &CheckArgs) -> Result<(), Error> {
     let survey = api::runtime()?.block_on(async {
         let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone());
@@ -135,7 +135,7 @@ pub(crate) struct CleanArgs {
     force: bool,
 }
 
-/// Lists what kube-proxy left in this kernel, and removes it if that was asked for.
+/// Lists kube-proxy's leftover rules in this kernel, and removes them with `--yes`.
 pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
     api::runtime()?.block_on(async {
         let mut kube_proxy = KubeProxy::open().map_err(failed)?;
@@ -182,7 +182,7 @@ fn failed(error: KernelError) -> Error {
     }
 }
 
-/// One line for each thing. Chains of single Services are counted, because there may be thousands.
+/// Formats kube-proxy's leftovers, one per line. Per-Service chains are only counted, because there may be thousands.
 fn listed(found: &Leftovers) -> String {
     let mut text = String::new();
     let mut line = |one: String| {

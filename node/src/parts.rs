@@ -1,4 +1,4 @@
-//! Starts a node's proxy and speaker, and keeps this side of their channels.
+//! Starts a node's proxy and speaker, and holds the agent's ends of their channels.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -45,60 +45,60 @@ use crate::stale_rules::{self, OtherProxy};
 use crate::tasks::Tasks;
 use crate::{key_file, orders, other_proxy, spread, thread, verdicts};
 
-/// How many changes may wait for a daemon before the sender has to wait too.
+/// How many batches of changes may be queued for the proxy or the speaker before the sender has to wait.
 const MAX_QUEUED_BATCHES: usize = 64;
 
-/// The node's proxy.
+/// The agent's handle to the running proxy.
 pub(crate) struct ProxyPart {
     pub(crate) changes: Outbox,
-    /// The addresses of this node and of the members. A message also means that the interfaces may have other addresses.
+    /// The IPs of this node and of the members. Each update also signals that the interface addresses may have changed.
     pub(crate) nodes: watch::Sender<Nodes>,
-    /// The status of Services, as changes.
+    /// Incremental updates to each Service's proxy status.
     pub(crate) services: delta::Receiver<ObjectKey, Arc<Proxied>>,
     pub(crate) snapshot: watch::Receiver<ProxySnapshot>,
     pub(crate) stop: oneshot::Sender<()>,
-    /// What it counts.
+    /// The proxy's Prometheus metrics.
     pub(crate) meter: Meter,
-    /// Its kernel has what direct forwarding needs.
+    /// Whether the kernel supports direct forwarding (DSR).
     pub(crate) can_steer: bool,
     pub(crate) watchdog: Watchdog,
 }
 
-/// The node's speaker.
+/// The agent's handle to the running speaker.
 pub(crate) struct SpeakerPart {
     pub(crate) changes: Outbox,
     /// The names and addresses of the members.
     pub(crate) members: watch::Sender<Members>,
     pub(crate) to_members: mpsc::Sender<(NodeName, Vec<u8>)>,
     pub(crate) from_members: mpsc::Receiver<(NodeName, Vec<u8>)>,
-    /// What is known about addresses, as changes.
+    /// Incremental updates to each VIP's status.
     pub(crate) addresses: delta::Receiver<IpAddr, Arc<Address>>,
     pub(crate) snapshot: watch::Receiver<SpeakerSnapshot>,
-    /// It has taken up its addresses after its start, and has reported them.
+    /// Whether the speaker has claimed and reported its VIPs after startup.
     pub(crate) has_started: watch::Receiver<bool>,
     pub(crate) stop: watch::Sender<Option<Stop>>,
-    /// What it counts.
+    /// The speaker's Prometheus metrics.
     pub(crate) meter: SpeakerMeter,
 }
 
-/// The proxy and the speaker.
+/// Handles to the agent's running components.
 pub(crate) struct Parts {
     /// `None` if another proxy serves the traffic.
     pub(crate) proxy: Option<ProxyPart>,
     pub(crate) speaker: SpeakerPart,
     pub(crate) bgp: BgpPart,
     pub(crate) hand_back: HandBackPart,
-    /// Whether this node has more than its share of the addresses, because it started before others.
+    /// Whether this node owns more than its share of the VIPs, because it started before other nodes.
     pub(crate) has_surplus: watch::Receiver<bool>,
     /// The host's addresses and bridges, for the proxy.
     pub(crate) interfaces: watch::Receiver<Interfaces>,
     /// The problem to report while no proxy is in charge of this node.
     pub(crate) no_proxy: watch::Receiver<Option<Problem>>,
-    /// What is wrong with the key file, if there is one.
+    /// The current problem with the key file. `None` if no key file is configured.
     pub(crate) key_file: Option<watch::Receiver<Option<Problem>>>,
 }
 
-/// What the proxy must learn at once about the interfaces.
+/// The interface properties whose changes must reach the proxy immediately.
 #[derive(Default, PartialEq)]
 pub(crate) struct Interfaces {
     pub(crate) addresses: BTreeSet<IpAddr>,
@@ -117,7 +117,7 @@ fn interfaces_of(host: &HostSnapshot) -> Interfaces {
     }
 }
 
-/// Starts both. It fails if permissions are missing or the kernel lacks what the datapath needs.
+/// Starts the proxy, the speaker, BGP and hand-back. Fails if permissions or the datapath's kernel features are missing.
 pub(crate) async fn start(
     args: &AgentConfig,
     launch: &Launch,
@@ -144,7 +144,7 @@ pub(crate) async fn start(
         Some(datapath) => {
             let ips = ferrolb_host::watch(Addresses::OF_NODE, Gateways::Ignored, interfaces_of);
             interfaces = ips.await.map_err(Error::failed)?;
-            // They have not been compared with the node's addresses.
+            // The initial interface IPs have not been compared with the node's IPs yet.
             interfaces.mark_changed();
             let (part, programmed) = proxy(
                 args,
@@ -164,7 +164,7 @@ pub(crate) async fn start(
             (Some(part), Some(programmed))
         }
         None => {
-            // An announcer may lack the right to look.
+            // An announce-only agent may have no permission to read nftables.
             if let Ok(Some(leftover)) = ferrolb_proxy::internal::leftover_table().await {
                 warn!("{leftover}");
             }
@@ -189,8 +189,8 @@ pub(crate) async fn start(
     settings.pace = args.pace;
     settings.arp_limit = args.arp_limit;
     if args.proxy == ProxyMode::None {
-        // While an announcer is away, its kernel does not answer for it. So the others wait for it no longer than for a machine that
-        // has died. That its port is closed they notice up to one heartbeat later.
+        // While an announce-only agent is down, its kernel does not answer for its VIPs. So the other members wait no longer than for a
+        // failed node. They notice the agent's closed port up to one heartbeat late.
         let timers = &mut settings.timers;
         timers.crash_hold = timers.declare.saturating_sub(timers.heartbeat);
         timers.hold = timers.declare;
@@ -280,7 +280,7 @@ pub(crate) fn warn_if_open(file: &Path) {
     }
 }
 
-/// What the proxy must know about the nodes.
+/// The IPs of this node and of the members, for the proxy.
 pub(crate) fn nodes(identity: &Identity) -> Nodes {
     let members = identity.membership().members().into_iter();
     Nodes {

@@ -1,4 +1,4 @@
-//! The start settings of one node's proxy. The KubeProxyConfiguration comes separately, as an object.
+//! The startup settings of one node's proxy. The KubeProxyConfiguration arrives separately, as an object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -22,7 +22,7 @@ pub(crate) const NODE_PORTS: Range<u16> = 30000..32768;
 pub enum Kind {
     /// IPVS chooses the endpoint, and nftables filters and masquerades.
     Ipvs,
-    /// nftables does everything.
+    /// nftables chooses the endpoint, filters and masquerades.
     Nftables,
 }
 
@@ -30,31 +30,31 @@ pub enum Kind {
 /// from 1.40 on, and removes it in 1.43 (KEP-5707).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ExternalIps {
-    /// All that nobody else owns.
+    /// Serve every external IP that has no other owner.
     #[default]
     On,
-    /// Of those, only the ones in an address pool.
+    /// Like `On`, but only for external IPs in an address pool.
     Pools,
-    /// None.
+    /// Serve no external IPs.
     Off,
 }
 
-/// What is known about the nodes apart from their Node objects.
+/// Facts about this node and the other members that do not come from Node objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Nodes {
-    /// Addresses of this node, at most one per family. They are the sources of its own connections to service addresses.
+    /// This node's IPs, at most one per family. They are the source IPs of the node's own connections to Services.
     pub own: Vec<IpAddr>,
-    /// Where the members listen. They may have no Node objects.
+    /// Member names by the IP at which each member listens. A member may have no Node object.
     pub members: BTreeMap<IpAddr, String>,
-    /// The load-balancer addresses that hosts on the LAN have. They are left to those hosts.
+    /// Load-balancer IPs that another LAN host uses. The proxy does not serve them.
     pub hosts: BTreeSet<IpAddr>,
-    /// The externalIPs that a member announces or has announced. It answers for them without having them.
+    /// The externalIPs that a member announces or has announced. The member answers ARP or NDP for them, but they are not its own IPs.
     pub announced: BTreeSet<IpAddr>,
-    /// The ways to the other members. `None`: not known yet.
+    /// The LANs that connect this node to the other members. `None`: not known yet.
     pub lans: Option<Arc<Lans>>,
     /// The members that count as Down, for callers without a peer table. Their endpoints get no new connections while a Service has others.
     pub unreachable: BTreeSet<String>,
-    /// The prefixes that this node announces by BGP. An address in them that no Service has is refused: it would go back to the router.
+    /// The prefixes that this node announces by BGP. Traffic to their unused IPs is rejected, because it would loop back to the router.
     pub aggregates: BTreeSet<IpNet>,
 }
 
@@ -63,40 +63,40 @@ pub struct Nodes {
 pub struct Config {
     /// Name of this node, as in endpoints and Node objects.
     pub node: String,
-    /// The nodes. A message also means that the interfaces of this node may have other addresses.
+    /// Updates about the nodes. Each update also signals that this node's interface addresses may have changed.
     pub nodes: watch::Receiver<Nodes>,
-    /// Ranges of the ClusterIPs. Connections to an address in there that no Service has are refused.
+    /// The Service CIDRs. Connections to their unused IPs are rejected.
     pub service_cidrs: Vec<IpNet>,
-    /// Such a range that nobody configured. It counts until a node, a pool, an endpoint or an external address is seen in it.
+    /// A default Service CIDR that was not configured. Applies until a node, a pool, an endpoint or an external IP is seen in the range.
     pub assumed_service_cidr: Option<IpNet>,
     /// Addresses of API servers, in addition to the endpoints of the Service `default/kubernetes`. No Service may take them.
     pub protected: Vec<SocketAddr>,
-    /// Which external addresses are served.
+    /// Which IPs in `spec.externalIPs` are served.
     pub external_ips: ExternalIps,
     /// Whether the pods of this node are on one bridge whose traffic the kernel does not pass through netfilter. Replies between
     /// them would bypass IPVS, so their connections are masqueraded.
     pub bridged_pods: bool,
     /// The forwarding method where neither a Service nor its pool names one.
     pub forwarding: Forwarding,
-    /// Whether packets are steered before the datapath. [`crate::run::Proxy`] sets it.
+    /// Whether direct forwarding (DSR) can steer packets ahead of the datapath. Set by [`crate::run::Proxy`].
     pub can_steer: bool,
     /// The channel on which direct forwarding reports the flows that this node still serves in the buckets of other nodes.
     pub kept: watch::Sender<Option<KeptFlows>>,
     /// Firewall marks that belong to ferrolb. A fwmark server with another mark is foreign.
     pub marks: Range<u32>,
-    /// Used until a KubeProxyConfiguration arrives.
+    /// The proxy settings to use until a KubeProxyConfiguration arrives.
     pub proxy: ProxyConfig,
-    /// Period of the audits, which repair what others changed. With more than 6,000 virtual servers it is up to two thirds longer.
+    /// Interval between audits, which repair changes by other programs. Up to two thirds longer with more than 6,000 virtual servers.
     pub audit: Duration,
-    /// Interval between the checks that detect a foreign flush.
+    /// Interval between the checks that detect a flush by another program.
     pub watch: Duration,
     /// Shortest interval between two passes. Changes that arrive meanwhile are collected into one pass.
     pub gather: Duration,
-    /// Shortest and longest wait before failed operations are retried. It doubles in between.
+    /// The bounds of the exponential backoff for retrying failed kernel operations.
     pub retry: Range<Duration>,
-    /// How long TCP connections may go on to an endpoint that left its Service while it was running, unless its Pod says.
+    /// How long TCP connections survive after a running endpoint leaves its Service, unless its Pod sets a grace period.
     pub drain: Duration,
-    /// What is counted.
+    /// The proxy's Prometheus metrics.
     pub meter: Meter,
 }
 

@@ -1,10 +1,10 @@
-//! Lets those who show the proxy's state ask it for a fresh look at the kernel.
+//! Lets status and metrics readers request an inspection: a fresh reading of the kernel by the proxy.
 
 use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-/// Both ends of such requests. Requests that come at the same time share one inspection.
+/// A handle for both requesting and serving inspections. Concurrent requests share one inspection.
 #[derive(Debug, Clone, Default)]
 pub struct Inspections {
     asked: Arc<Notify>,
@@ -12,12 +12,12 @@ pub struct Inspections {
 }
 
 impl Inspections {
-    /// Asks for one, and does not wait for it.
+    /// Requests an inspection without waiting for the result.
     pub fn ask(&self) {
         self.asked.notify_one();
     }
 
-    /// Asks for one, and waits until the proxy's snapshot has its result. Changes of Services come first, so limit the wait.
+    /// Requests an inspection, and waits until the proxy's snapshot has the result. Service changes take priority, so use a timeout.
     pub async fn fresh(&self) {
         let ended = self.ended.notified();
         self.ask();

@@ -1,4 +1,4 @@
-//! Where a packet to a service address goes: IPVS or destination NAT, one nftables table, local routes, sysctls.
+//! The service proxy: forwards Service traffic with IPVS or DNAT, one nftables table, local routes and sysctls.
 //!
 //! ```text
 //! changes ──> planner ──plans──> Datapath ──what is programmed──> report
@@ -6,8 +6,8 @@
 //!                                   └──> linux (nftables, IPVS, conntrack, links)
 //! ```
 //!
-//! [`planner`] decides how each Service is treated, and knows no kernel. A [`datapath::Datapath`] programs the plans. [`sync_loop`]
-//! says when, and [`run`] puts them together. Nothing here knows about announcing or allocation.
+//! [`planner`] decides how each Service is treated, without kernel access. A [`datapath::Datapath`] programs the plans. [`sync_loop`]
+//! schedules the work, and [`run`] connects the parts. This crate neither announces nor allocates IPs.
 
 mod accounting;
 mod compat;

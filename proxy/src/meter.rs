@@ -1,4 +1,4 @@
-//! What the proxy counts. The names, and the bounds of the histograms, are kube-proxy's where it counts the same thing, so that
+//! The proxy's Prometheus metrics. Names and histogram buckets match kube-proxy's where both measure the same thing, so that
 //! dashboards and alerts for kube-proxy continue to work.
 
 use std::sync::atomic::AtomicU64;
@@ -23,7 +23,7 @@ use crate::linux::Traffic;
 use crate::linux::conntrack::DeletionObserver;
 use crate::linux::ipvs::VirtualServerId;
 
-/// Which policy keeps clients from the endpoints of other nodes.
+/// The label that names which traffic policy is `Local`: internal or external.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Policy {
     traffic_policy: &'static str,
@@ -56,10 +56,10 @@ pub struct Meter {
     unknown_schedulers: Gauge,
     flows: Histogram,
     flows_ended: Counter,
-    /// What each Service has carried.
+    /// Traffic counters per Service.
     carried: ServiceTraffic,
     programming: Histogram,
-    /// When this began to count, in milliseconds since 1970 UTC.
+    /// When this meter was created, in Unix milliseconds.
     began: i64,
 }
 
@@ -93,7 +93,7 @@ impl Default for Meter {
             flows: durations(),
             flows_ended: Counter::default(),
             carried: ServiceTraffic::default(),
-            // kube-proxy's: a quarter of a second to five minutes.
+            // kube-proxy's buckets: a quarter of a second to five minutes.
             programming: Histogram::new(
                 linear_buckets(0.25, 0.25, 2)
                     .chain(linear_buckets(1.0, 1.0, 59))
@@ -265,12 +265,12 @@ impl Meter {
             .register_collector(Box::new(self.carried.clone()));
     }
 
-    /// The way to ask the proxy for fresh counters and problems.
+    /// The handle for requesting fresh counters and problems from the proxy.
     pub fn inspections(&self) -> &Inspections {
         self.carried.inspections()
     }
 
-    /// What each virtual server has carried, with its Service, from one reading of the kernel.
+    /// Updates the per-Service traffic counters from one reading of all virtual servers.
     pub(crate) fn traffic<'a>(
         &self,
         all: impl Iterator<Item = (&'a ObjectKey, VirtualServerId, Traffic)>,
@@ -284,7 +284,7 @@ impl Meter {
             .set(ratio);
     }
 
-    /// Changes arrived.
+    /// Counts incoming Service and EndpointSlice changes, and marks them as pending.
     pub(crate) fn changes(&self, changes: &[Change]) {
         self.queued.set(now());
         for change in changes {
@@ -306,13 +306,13 @@ impl Meter {
         }
     }
 
-    /// A pass took in everything that arrived.
+    /// Resets the pending-change gauges once a pass has picked up all changes.
     pub(crate) fn taken_in(&self) {
         self.service_pending.set(0);
         self.endpoint_pending.set(0);
     }
 
-    /// A pass ended. `whole`: it was a pass over everything.
+    /// Records a finished sync pass. `whole`: the pass was a full sync.
     pub(crate) fn pass(&self, took: Duration, whole: bool, operations: usize, complete: bool) {
         let took = took.as_secs_f64();
         self.all.observe(took);
@@ -330,8 +330,8 @@ impl Meter {
         }
     }
 
-    /// The events that triggered these changes of slices have taken effect in the kernel. Events from before this process began
-    /// to count are ignored.
+    /// Records the network programming latency of EndpointSlice changes, from their trigger times in Unix milliseconds. Changes
+    /// triggered before this meter was created are ignored.
     pub(crate) fn programmed(&self, triggered: impl IntoIterator<Item = i64>) {
         let now = milliseconds();
         for at in triggered.into_iter().filter(|at| *at >= self.began) {
@@ -341,35 +341,35 @@ impl Meter {
         }
     }
 
-    /// Something that somebody else removed is repaired.
+    /// Counts one repair of kernel state that another program changed.
     pub(crate) fn repair(&self) {
         self.repairs.inc();
     }
 
-    /// So many more packets were steered, and got a second chance.
+    /// Adds to direct forwarding's counters of steered packets and second-chance packets.
     pub(crate) fn steered(&self, [steered, second_chances]: [u64; 2]) {
         self.steered.inc_by(steered);
         self.second_chances.inc_by(second_chances);
     }
 
-    /// Whether a kube-proxy runs on this node.
+    /// Records whether kube-proxy runs on this node.
     pub(crate) fn kube_proxy_runs(&self, runs: bool) {
         self.kube_proxy.set(runs.into());
     }
 
-    /// How many Services are not completely in the kernel, and how many ask for a scheduler that does not exist.
+    /// Records how many Services are not fully programmed, and how many request an unknown scheduler.
     pub(crate) fn services(&self, unprogrammed: usize, unknown_schedulers: usize) {
         set(&self.unprogrammed, unprogrammed);
         set(&self.unknown_schedulers, unknown_schedulers);
     }
 
-    /// How many schedulers the kernel lacks.
+    /// Records how many requested IPVS schedulers are missing from the kernel.
     pub(crate) fn missing_schedulers(&self, count: usize) {
         set(&self.lacking, count);
     }
 
-    /// How many Services have no endpoint on this node that their policy lets clients reach: those from inside, those from
-    /// outside.
+    /// Records how many Services have no endpoint on this node despite `internalTrafficPolicy: Local` or
+    /// `externalTrafficPolicy: Local`, respectively.
     pub(crate) fn no_local_endpoints(&self, internal: usize, external: usize) {
         for (traffic_policy, count) in [("internal", internal), ("external", external)] {
             let policy = Policy { traffic_policy };
@@ -377,7 +377,7 @@ impl Meter {
         }
     }
 
-    /// How many endpoints of each node are left out.
+    /// Records how many endpoints are excluded on each unreachable node.
     pub(crate) fn left_out<'a>(&self, nodes: impl Iterator<Item = (&'a str, usize)>) {
         self.left_out.clear();
         for (node, count) in nodes {
@@ -408,7 +408,7 @@ impl Meter {
 }
 
 impl DeletionObserver for Meter {
-    /// Connections of UDP that are older than their Service were looked for, and so many were ended.
+    /// Records one conntrack cleanup, which deleted `ended` UDP flows that predate their Service.
     fn deleted(&self, took: Duration, ended: usize) {
         self.flows.observe(took.as_secs_f64());
         let ended = u64::try_from(ended).unwrap_or(u64::MAX);
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     fn the_time_until_a_change_is_programmed_counts_from_what_triggered_it() {
         let meter = Meter::default();
-        // One from before the start, one from now, one of a clock that is ahead.
+        // Trigger times from before startup, from now, and from a clock that is ahead.
         meter.programmed([meter.began - 1, meter.began, i64::MAX]);
         let seen = text(&meter);
         for line in [

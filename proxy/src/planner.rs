@@ -1,4 +1,4 @@
-//! From changes of objects to plans: keeps the [`State`], and hands out the plans of the Services that a change concerns.
+//! Turns object changes into plans: maintains the [`State`], and produces the plans of the affected Services.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,25 +15,25 @@ use crate::plan::{FrontKey, Plans, Reach, ServicePlan, Update};
 use crate::state::{Dirty, State};
 use crate::surroundings::Surroundings;
 
-/// About how many real servers one pass programs, unless a single Service has more. Changes that come meanwhile wait for that, so a
-/// tenant with many large Services does not keep the others waiting. It also bounds the memory for operations.
+/// Roughly how many real servers one pass programs, unless a single Service has more. New changes wait for only one pass, so a
+/// tenant with many large Services does not delay the others. The limit also bounds the memory for operations.
 pub(crate) const MAX_REAL_SERVERS_PER_PASS: usize = 2_000;
 
-/// The source of plans. A datapath only reads it.
+/// Computes Service plans from the cluster state. A datapath has read-only access.
 #[derive(Debug)]
 pub struct Planner {
     config: Config,
     state: State,
     plans: Plans,
     pods: Seen,
-    /// Where the ranges of the configuration do not match the cluster.
+    /// Mismatches between the configured CIDRs and the cluster.
     warnings: Vec<Problem>,
-    /// Something has been taken in since they were checked. That check may have to look at all endpoints.
+    /// Whether the state has changed since `warnings` was computed. Recomputing may scan all endpoints.
     are_warnings_stale: bool,
 }
 
 impl Planner {
-    /// It knows no object yet.
+    /// Creates a planner without any objects.
     pub fn new(config: &Config) -> Self {
         Self {
             config: config.clone(),
@@ -50,12 +50,12 @@ impl Planner {
         &self.state
     }
 
-    /// The plan of a Service. Plans are not kept, so this makes it anew.
+    /// Computes the plan of a Service. Plans are not cached.
     pub fn plan(&self, key: &ObjectKey) -> Option<Arc<ServicePlan>> {
         self.plans.plan(&self.state, key)
     }
 
-    /// The Service that has an address and port, and which kind of address that is.
+    /// The Service that holds an IP and port, and the kind of that IP.
     pub(crate) fn holder(&self, key: &FrontKey) -> Option<(&ObjectKey, Reach)> {
         self.plans.holder(key)
     }
@@ -76,13 +76,13 @@ impl Planner {
         self.state.set_peers(peers);
     }
 
-    /// Takes in the node's surroundings. `local` has the service addresses that the datapath has made local.
+    /// Applies a reading of the node's network environment. `local` has the Service IPs that the datapath has made local.
     pub(crate) fn set_surroundings(&mut self, around: &Surroundings, local: &BTreeSet<IpAddr>) {
         self.state.see(around, local);
         self.are_warnings_stale = true;
     }
 
-    /// Takes in why this node cannot serve IPv6, or that it can. Returns whether that is new.
+    /// Records why this node cannot serve IPv6, or `None` if it can. Returns whether the value changed.
     pub(crate) fn set_no_ipv6(&mut self, why: Option<Arc<str>>) -> bool {
         self.state.set_no_ipv6(why)
     }
@@ -97,7 +97,7 @@ impl Planner {
         self.state.take_tuning()
     }
 
-    /// Begins the first pass: all Services claim their ports, so that they can be planned in portions.
+    /// Begins the first pass: all Services claim their ports, so that they can be planned in batches.
     pub(crate) fn start(&mut self) {
         self.state.take_dirty();
         self.plans.claim(&self.state);
@@ -121,7 +121,7 @@ impl Planner {
         (self.update(&dirty), are_more)
     }
 
-    /// The plans of all that has changed.
+    /// The plans of all changed Services, without a size limit.
     pub(crate) fn take_all(&mut self) -> Update {
         let dirty = self.state.take_dirty();
         self.update(&dirty)
@@ -132,7 +132,7 @@ impl Planner {
         self.plans.take_in(&self.state, &self.config, dirty)
     }
 
-    /// Checks whether the pods are recognised, and whether node ports have an address.
+    /// Refreshes the warnings about local pod detection, NodePort addresses and bridged pods.
     pub(crate) fn check_ranges(&mut self) {
         if !std::mem::take(&mut self.are_warnings_stale) {
             return;
@@ -149,7 +149,7 @@ impl Planner {
         self.warnings = warnings;
     }
 
-    /// What [`Planner::check_ranges`] found.
+    /// The warnings from the last [`Planner::check_ranges`].
     pub(crate) fn warnings(&self) -> &[Problem] {
         &self.warnings
     }

@@ -1,4 +1,4 @@
-//! What the proxy tells the rest of the node: the programmed addresses, the status of each Service, and whether it is well.
+//! The proxy's reports to the rest of the agent: the programmed IPs, the status of each Service, and the proxy's health.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,17 +32,17 @@ pub struct Reporter {
     services: delta::Sender<ObjectKey, Arc<ServiceStatus>>,
     /// All Services have been programmed once.
     has_started: bool,
-    /// Services whose endpoints are all on other nodes while clients from inside, or from outside, may not be sent there.
+    /// Services with only remote endpoints and a `Local` traffic policy: internal first, then external.
     no_local_endpoints: [BTreeSet<ObjectKey>; 2],
-    /// Services whose clients from outside are sent on to other nodes.
+    /// Services whose external traffic is forwarded to other nodes.
     sent_on: BTreeSet<ObjectKey>,
     left_out: LeftOutIndex,
     turns: Arc<AtomicU64>,
 }
 
 impl Reporter {
-    /// An address is in `programmed` while all Services on it are in the kernel, in its family; one without endpoints counts, since it
-    /// refuses cleanly. That is complete after the first pass. `services` gets the status of every Service that a pass touched.
+    /// Creates a reporter. `programmed` has each IP whose Services are all programmed in its family, even without endpoints (they reject
+    /// cleanly), and is complete after the first pass. `services` gets the status of every Service that a pass touched.
     pub fn new(
         programmed: delta::Sender<IpAddr, ()>,
         status: watch::Sender<Snapshot>,
@@ -71,17 +71,17 @@ impl Reporter {
         self.turns.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Follows whether the proxy is well.
+    /// Subscribes to the proxy's health snapshot.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Snapshot> {
         self.status.subscribe()
     }
 
-    /// The next report is that of the last part of the first pass.
+    /// Marks the next report as the one that ends the first pass.
     pub(crate) fn set_started(&mut self) {
         self.has_started = true;
     }
 
-    /// Passes on what the datapath reports.
+    /// Publishes the datapath's report: programmed IPs, Service statuses and problems.
     pub(crate) fn publish(
         &mut self,
         datapath: &mut impl Datapath,
@@ -134,7 +134,7 @@ impl Reporter {
         meter.left_out(self.left_out.counts());
     }
 
-    /// Notes whether the datapath lets this node serve nothing, and since when.
+    /// Records whether the datapath is unable to serve any Service, and since when.
     pub(crate) fn set_failing(&self, is_failing: bool, now: Instant) {
         self.update_status(|snapshot| {
             snapshot.is_starting = !self.has_started && !is_failing;
@@ -152,7 +152,7 @@ impl Reporter {
     }
 }
 
-/// The status of a Service, from its plan and from what the datapath made of that.
+/// Builds the status of a Service from its plan and the datapath's report.
 pub(crate) fn service_status(
     state: &State,
     key: &ObjectKey,

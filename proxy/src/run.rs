@@ -1,4 +1,4 @@
-//! Puts the proxy together from a planner, a datapath and a report.
+//! Assembles the proxy from a planner, a datapath and a reporter.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -31,7 +31,7 @@ mod tests;
 pub struct Proxy {
     kind: Kind,
     kernel: Box<LinuxKernel>,
-    /// `None`: this kernel cannot steer.
+    /// `None` if the kernel does not support direct forwarding.
     steering: Option<LinuxSteeringKernel>,
     linux: LinuxConfig,
     feed: PeerFeed,
@@ -65,12 +65,12 @@ impl Proxy {
         self.feed = feed;
     }
 
-    /// Whether the kernel has what direct forwarding needs.
+    /// Whether the kernel supports direct forwarding (DSR).
     pub fn can_steer(&self) -> bool {
         self.steering.is_some()
     }
 
-    /// Runs the [loop](sync_loop::run). What the other datapath has left serves until the first pass is complete, and is then removed.
+    /// Runs the [sync loop](sync_loop::run). The other datapath's leftover rules serve until the first pass ends, and are then removed.
     pub async fn run(
         self,
         mut config: Config,
@@ -143,7 +143,7 @@ async fn remove_after_first_pass(
     std::future::pending().await
 }
 
-/// Removes what any datapath has created in the network namespace of this thread. Returns what could not be removed.
+/// Removes the kernel state of all datapaths from this thread's network namespace. Returns an error for each failed removal.
 pub async fn cleanup(linux: LinuxConfig) -> Vec<datapath::Error> {
     let mut errors = cleanup::remove_all_but_ipvs(&linux).await;
     errors.extend(cleanup::cleanup(linux).await);

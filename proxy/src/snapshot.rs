@@ -1,4 +1,4 @@
-//! The proxy's report: where connections go for each Service and port, or why they do not. It is made from the plans.
+//! The proxy's status, derived from the plans: where each Service port is served, or why it is not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -17,30 +17,30 @@ use smol_str::SmolStr;
 pub use crate::losses::{Leg, Loss, Severity};
 use crate::plan::{Cause, Front, Place, PortPlan, Reach, ServicePlan, Standing};
 
-/// How long the kernel may fail before clients should be sent to other nodes. The proxy repairs within seconds what others removed.
+/// How long the datapath may fail before clients should go to other nodes. Damage by other programs is repaired within seconds.
 const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
-/// The kind of the problem that a firewall drops the traffic of Services.
+/// Problem kind: a firewall drops Service traffic.
 pub const PACKET_FILTER: &str = kinds::PACKET_FILTER;
 
-/// The kind of the problem that a Service loses new connections.
+/// Problem kind: a Service loses new connections.
 pub const LOST_CONNECTIONS: &str = kinds::LOST_CONNECTIONS;
 
-/// The kind of the problem that the endpoints of a node are left out.
+/// Problem kind: the endpoints on an unreachable node are excluded.
 pub const UNREACHABLE_NODE: &str = kinds::UNREACHABLE_NODE;
-/// The kind of the problem that all endpoints of a Service are on unreachable nodes.
+/// Problem kind: all endpoints of a Service are on unreachable nodes.
 pub const UNREACHABLE_ENDPOINTS: &str = kinds::UNREACHABLE_ENDPOINTS;
 
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// The first pass is under way, and the kernel does not fail.
+    /// The first pass is in progress, and the datapath is not failing.
     pub is_starting: bool,
     /// All Services have been programmed once, and a pass has ended in which the kernel did not fail.
     pub passed: bool,
-    /// Since when the kernel fails: it lets this node serve nothing. `None`: it does not fail.
+    /// Since when kernel errors have kept this node from serving any Service. `None`: the datapath is not failing.
     pub failing_since: Option<Instant>,
-    /// What is wrong: what the kernel refused in the last pass and is tried again, and what somebody else does to the datapath.
+    /// Current problems, such as operations that the kernel refused and that will be retried, or interference by another program.
     pub problems: Vec<Problem>,
     /// For each family whose clients a firewall may drop, although too few have tried to be sure: the chains, and a rule to add.
     pub firewall: Vec<(Family, String)>,
@@ -48,10 +48,10 @@ pub struct Snapshot {
     pub losses: Arc<BTreeMap<ObjectKey, Loss>>,
 }
 
-/// The word for the problem that a kube-proxy runs beside this proxy.
+/// Problem kind: kube-proxy runs alongside this proxy.
 pub const KUBE_PROXY_REASON: &str = kinds::KUBE_PROXY_RUNS;
 
-/// A problem of the proxy as a whole, with one word for its kind.
+/// Builds a problem that concerns the whole proxy, not one Service.
 pub(crate) fn proxy_problem(kind: &'static str, text: &str) -> Problem {
     Problem::new(
         Subject::part(Part::Proxy),
@@ -59,13 +59,13 @@ pub(crate) fn proxy_problem(kind: &'static str, text: &str) -> Problem {
     )
 }
 
-/// Where a Service names its scheduler.
+/// The field path of a Service's scheduler annotation.
 pub fn scheduler_field() -> String {
     format!("metadata.annotations[{OWN_PREFIX}{SCHEDULER}]")
 }
 
 impl Snapshot {
-    /// What is said about a kube-proxy that runs on this node, if one does.
+    /// The problem message about kube-proxy, if kube-proxy runs on this node.
     pub fn kube_proxy(&self) -> Option<&str> {
         self.problems.iter().find_map(|one| match &one.cause {
             problem::Cause::Reported { problem, text } if problem == KUBE_PROXY_REASON => {
@@ -82,64 +82,64 @@ impl Snapshot {
     }
 }
 
-/// One Service.
+/// The status of one Service in this node's proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceStatus {
-    /// Whether everything planned for it is in the kernel.
+    /// Whether the Service's whole plan is programmed in the kernel.
     pub programmed: bool,
-    /// Its ports, in order.
+    /// The Service's ports, in order.
     pub ports: Vec<PortStatus>,
-    /// The port at which load balancers ask each node whether it has endpoints, if clients reach only those of the node.
+    /// The `healthCheckNodePort` of a LoadBalancer Service with `externalTrafficPolicy: Local`.
     pub health_check_node_port: Option<u16>,
-    /// The externalIPs that this node has made local. It serves the others on an address of its own, or not at all.
+    /// The externalIPs that the proxy has made local. Any other externalIP is either one of the node's own IPs or not served.
     pub bound_external_ips: BTreeSet<IpAddr>,
-    /// How many ready pods it has on this node.
+    /// The number of the Service's ready pods on this node.
     pub ready_here: usize,
-    /// Why it does not get the scheduler that it asks for.
+    /// Why the Service does not get the scheduler that it requests.
     pub scheduler_refused: Option<NoScheduler>,
-    /// Where its packets are steered.
+    /// The nodes to which direct forwarding steers the Service's packets.
     pub direct: Vec<DirectStatus>,
-    /// The ready endpoints that it does not use, because their nodes cannot be reached.
+    /// The ready endpoints that are excluded because their nodes are unreachable.
     pub left_out: LeftOut,
-    /// What is wrong with it, apart from its endpoints.
+    /// The Service's problems, other than having no endpoints.
     pub problems: Vec<Problem>,
 }
 
 /// Why a Service does not get its scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoScheduler {
-    /// No kernel has one of that name.
+    /// The name is not a known IPVS scheduler.
     Unknown,
-    /// The kernel of this node lacks it.
+    /// The scheduler is missing from this node's kernel.
     Lacking,
 }
 
 /// One port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortStatus {
-    /// Name; empty if it has none.
+    /// The port's name; empty if unnamed.
     pub name: SmolStr,
-    /// Protocol.
+    /// The port's protocol.
     pub protocol: Protocol,
-    /// Addresses and ports on which it is wanted, each with its policy.
+    /// The frontends (IP and port) that this Service port requests, each with its traffic policy.
     pub servers: Vec<ServerStatus>,
 }
 
-/// One address and port on which a Service port is wanted.
+/// One frontend (IP and port) that a Service port requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerStatus {
-    /// Address and port.
+    /// The frontend's IP and port.
     pub addr: SocketAddr,
-    /// The traffic policy that applies there.
+    /// The traffic policy that applies to this frontend.
     pub policy: TrafficPolicy,
-    /// Why new connections are refused or dropped there. `None`: they are served.
+    /// Why new connections to this frontend are rejected or dropped. `None`: they are served.
     pub refused: Option<Reason>,
-    /// For [`Reason::PortClash`]: the Service that has it.
+    /// For [`Reason::PortClash`]: the Service that holds this IP and port.
     pub holder: Option<String>,
 }
 
 impl ServiceStatus {
-    /// Why it is not given an address and port that it asks for, in one word and as a problem.
+    /// The reason and the problem if the Service is denied a frontend or scheduler that it requests.
     pub fn refusal(&self) -> Option<(Reason, &Problem)> {
         let first = self.problems.first()?;
         let servers = self.ports.iter().flat_map(|p| &p.servers);
@@ -151,7 +151,7 @@ impl ServiceStatus {
         Some((reason, self.problems.iter().find(has_it).unwrap_or(first)))
     }
 
-    /// Addresses that it is served on.
+    /// The IPs of the Service's frontends, including refused ones.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.ports
             .iter()
@@ -159,7 +159,7 @@ impl ServiceStatus {
     }
 }
 
-/// The status of a Service with this plan, as if nothing of it were in the kernel yet, and without what is wrong with it.
+/// The initial status of a Service with this plan: not programmed, and without problems.
 pub fn status(plan: &ServicePlan) -> ServiceStatus {
     ServiceStatus {
         programmed: false,

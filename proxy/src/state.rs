@@ -36,12 +36,12 @@ pub(crate) use failed::FailedEndpoints;
 use outside::{Outside, has_unusual_port};
 use pools::Pools;
 
-/// What must be recomputed.
+/// The plans that must be recomputed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Dirty {
-    /// These Services.
+    /// The Services to replan.
     pub services: BTreeSet<ObjectKey>,
-    /// What belongs to no Service: the ranges of Services and pods.
+    /// Whether node-wide state, such as the Service and pod CIDRs, must be recomputed.
     pub globals: bool,
 }
 
@@ -52,22 +52,22 @@ impl Dirty {
     }
 }
 
-/// Everything known.
+/// All objects, settings and node facts from which plans are computed.
 #[derive(Debug, Clone)]
 pub struct State {
     services: BTreeMap<ObjectKey, Arc<Service>>,
     endpoints: EndpointIndex,
     nodes: BTreeMap<String, Arc<Node>>,
-    /// Only a folder of manifests has them.
+    /// Pod objects, which only a manifest directory supplies.
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     proxy: ProxyConfig,
-    /// Its timeouts or limits changed.
+    /// Whether the timeouts or limits in `proxy` have changed since the last `take_tuning`.
     tuning: bool,
     own: String,
     own_addresses: Vec<IpAddr>,
     ownership: Ownership,
     assumed: AssumedRange,
-    /// The load-balancer addresses that hosts on the LAN have.
+    /// Load-balancer IPs that another LAN host uses.
     hosts: BTreeSet<IpAddr>,
     outside: Outside,
     pools: Pools,
@@ -77,7 +77,7 @@ pub struct State {
     ipv6_services: usize,
     /// Why this node cannot serve IPv6.
     no_ipv6: Option<Arc<str>>,
-    /// Services that ask for a scheduler that does not exist.
+    /// How many Services request an unknown scheduler.
     unknown_schedulers: usize,
     external_ips: ExternalIps,
     forwarding: Forwarding,
@@ -93,7 +93,7 @@ pub struct State {
     published_peers: Peers,
     unreachable: BTreeSet<String>,
     failed: FailedEndpoints,
-    /// Where the members listen.
+    /// Member names by the IP at which each member listens.
     members: BTreeMap<IpAddr, String>,
     dirty: Dirty,
     backlog: Backlog,
@@ -102,7 +102,7 @@ pub struct State {
 }
 
 impl State {
-    /// Empty. The ranges are dirty.
+    /// Creates a state without objects, with the node-wide CIDRs marked dirty.
     pub fn new(config: &Config) -> Self {
         let mut ownership = Ownership::new(&config.protected, &config.service_cidrs);
         let mut assumed = AssumedRange::new(config.assumed_service_cidr, &mut ownership);
@@ -162,7 +162,7 @@ impl State {
         }
     }
 
-    /// Applies a change and marks what it concerns as dirty. An object equal to the known one concerns nothing.
+    /// Applies a change and marks the affected Services as dirty. An unchanged object has no effect.
     pub fn apply(&mut self, change: Change) {
         match change {
             Change::Upsert(Object::Service(service)) => {
@@ -198,7 +198,7 @@ impl State {
         }
     }
 
-    /// Takes in what is known about the nodes, and that the interfaces of this one may have other addresses.
+    /// Applies an update about the nodes, and schedules a reading of this node's interfaces, whose IPs may have changed.
     pub fn set_nodes(&mut self, nodes: Nodes) {
         let mut places = self.ownership.set_members(nodes.members.clone());
         let before = std::mem::replace(&mut self.hosts, nodes.hosts);
@@ -237,7 +237,7 @@ impl State {
         self.failed = failed;
     }
 
-    /// The addresses from which this node connects to Services, at most one per family.
+    /// The source IPs of this node's own connections to Services, at most one per family.
     pub fn sources(&self) -> &[IpAddr] {
         &self.own_addresses
     }
@@ -252,7 +252,7 @@ impl State {
         self.no_ipv6.as_ref()
     }
 
-    /// Takes in why this node cannot serve IPv6, or that it can. Returns whether that is new.
+    /// Records why this node cannot serve IPv6, or `None` if it can. Returns whether the value changed.
     pub fn set_no_ipv6(&mut self, why: Option<Arc<str>>) -> bool {
         let is_new = self.no_ipv6 != why;
         if is_new {
@@ -267,8 +267,8 @@ impl State {
         std::mem::take(&mut self.tuning)
     }
 
-    /// What has become dirty, but only about as many Services as have this number of real servers together, the smallest first. The
-    /// others stay dirty. Returns whether there are any.
+    /// Takes dirty Services with up to about `most` real servers in total: urgent Services first, then the smallest. The
+    /// others stay dirty. Also returns whether more may be waiting.
     pub fn take_some(&mut self, most: usize) -> (Dirty, bool) {
         if !self.urgent.is_empty() {
             let (services, globals) = (
@@ -311,7 +311,7 @@ impl State {
         }
     }
 
-    /// All that is dirty.
+    /// Takes the whole dirty set, including the backlog.
     pub fn take_dirty(&mut self) -> Dirty {
         let mut dirty = self.take_new();
         dirty.services.append(&mut self.backlog.take(usize::MAX));
@@ -319,11 +319,11 @@ impl State {
         dirty
     }
 
-    /// What has become dirty since the last call.
+    /// Takes the entries that became dirty since the last call, without the backlog.
     fn take_new(&mut self) -> Dirty {
         let nodes = std::mem::take(&mut self.readiness_changed);
         if !nodes.is_empty() {
-            // One search for all of them, because a broken network takes many nodes at once.
+            // Scan the endpoints once for all nodes, because a network failure affects many nodes at once.
             let ends = |e: &Endpoint| {
                 e.terminating && e.node.as_deref().is_some_and(|node| nodes.contains(node))
             };
@@ -353,7 +353,7 @@ impl State {
         }
     }
 
-    /// A Service.
+    /// Looks up a Service by namespace and name.
     pub fn service(&self, key: &ObjectKey) -> Option<&Arc<Service>> {
         self.services.get(key)
     }
@@ -441,7 +441,7 @@ impl State {
             .chain(object.filter(|a| !self.own_addresses.contains(a)))
     }
 
-    /// Addresses of this node on which node ports are served: of its Node, and of its interfaces unless a Service has them.
+    /// The IPs that serve NodePorts: the Node's IPs and interface IPs that no Service has, filtered by `nodePortAddresses`.
     pub fn node_port_addresses(&self) -> impl Iterator<Item = IpAddr> + '_ {
         let serve = &self.proxy.node_port_addresses;
         let own = self.own_addresses().filter(|a| serve.serve(*a, true));
@@ -450,7 +450,7 @@ impl State {
         own.chain(more.filter(|a| !is_link_local(*a) && !self.ownership.is_of_a_service(*a)))
     }
 
-    /// Whether the addresses of the interfaces decide where a Service is served.
+    /// Whether any NodePort depends on this node's interface IPs.
     pub fn serves_node_ports(&self) -> bool {
         self.node_ports > 0 && self.proxy.node_port_addresses != NodePortAddresses::Primary
     }
@@ -468,15 +468,15 @@ impl State {
         !self.is_own_address(addr) && self.ownership.is_of_another_node(addr, &self.own)
     }
 
-    /// Whether somebody else answers at a load-balancer address: another node, an API server, a gateway or a host. To serve it here
-    /// would cut this node off from them.
+    /// Whether a load-balancer IP belongs to another node, an API server, a gateway or a LAN host. Serving the IP here
+    /// would cut this node off from that owner.
     pub fn is_somebody_elses(&self, addr: IpAddr) -> bool {
         let is_gateway = || self.ownership.owners(addr).any(|o| o == Owner::Gateway);
         let taken = self.hosts.contains(&addr) || is_gateway() || self.is_api_address(addr);
         self.is_foreign_address(addr) || (taken && !self.is_host_address(addr))
     }
 
-    /// Whether this machine has an address for itself: as its node's, or as that of the API servers, which may move.
+    /// Whether an IP belongs to this host: a node IP, or a control-plane VIP that is currently on one of its interfaces.
     pub(crate) fn is_host_address(&self, addr: IpAddr) -> bool {
         self.is_own_address(addr) || self.is_api_address(addr) && self.is_interface_address(addr)
     }
@@ -485,12 +485,12 @@ impl State {
         self.ownership.api_ports(addr).next().is_some()
     }
 
-    /// The owners of addresses.
+    /// The index of who owns each IP.
     pub fn ownership(&self) -> &Ownership {
         &self.ownership
     }
 
-    /// Which external addresses are served.
+    /// Which IPs in `spec.externalIPs` are served.
     pub fn external_ips(&self) -> ExternalIps {
         self.external_ips
     }
@@ -534,7 +534,7 @@ impl State {
         self.aggregates.iter().copied()
     }
 
-    /// The ways to the other members. `None`: not known yet.
+    /// The LANs that connect this node to the other members. `None`: not known yet.
     pub fn lans(&self) -> Option<&Arc<Lans>> {
         self.lans.as_ref()
     }
@@ -544,7 +544,7 @@ impl State {
         self.pools.hold(addr)
     }
 
-    /// The addresses of all pools.
+    /// The CIDRs of all address pools.
     pub fn pool_ranges(&self) -> impl Iterator<Item = IpNet> {
         self.pools.nets()
     }
@@ -602,7 +602,7 @@ impl State {
         self.owners_changed(&places);
     }
 
-    /// The addresses in `spec.externalIPs` that were not looked up yet.
+    /// The IPs in `spec.externalIPs` that have not been looked up in the neighbour table yet.
     pub fn unchecked(&self) -> impl Iterator<Item = IpAddr> + '_ {
         let named = self.ownership.externals();
         named.filter(|addr| !self.is_checked(*addr))
@@ -773,20 +773,20 @@ impl State {
         }
     }
 
-    /// Marks everything. What is marked already may be a Service that is gone, so it stays marked.
+    /// Marks everything as dirty. Existing entries are kept, because they may refer to deleted Services.
     fn all_changed(&mut self) {
         self.dirty.globals = true;
         self.dirty.services.extend(self.services.keys().cloned());
     }
 
-    /// Gives up the assumed range of ClusterIPs if somebody else is in it.
+    /// Drops the assumed Service CIDR if any of `places` overlaps it.
     fn check_assumption(&mut self, places: impl Iterator<Item = Place>) {
         if self.assumed.give_way(places, &mut self.ownership).is_some() {
             self.all_changed();
         }
     }
 
-    /// Marks Services that use these addresses outside the cluster. Others do not depend on the owner of an address.
+    /// Marks the Services with an external or load-balancer IP in `places` as dirty. Other Services do not depend on IP ownership.
     fn owners_changed(&mut self, places: &[Place]) {
         self.check_assumption(places.iter().copied());
         for place in places {

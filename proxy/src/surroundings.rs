@@ -17,22 +17,22 @@ pub use crate::linux::links::is_link_local;
 
 pub(crate) mod reader;
 
-/// The surroundings of a node at one moment.
+/// A snapshot of a node's network environment: interfaces, gateways, neighbours and sockets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Surroundings {
     /// Addresses of the interfaces, except those on `kube-ipvs0`.
     pub interfaces: BTreeSet<IpAddr>,
-    /// The networks of these addresses.
+    /// The directly connected subnets.
     pub connected: Connected,
     /// Interfaces with an address that is not link-local, and tunnels; without `kube-ipvs0`.
     pub links: BTreeMap<InterfaceName, Link>,
-    /// All bridges.
+    /// The node's Linux bridges, by name.
     pub bridges: BTreeMap<InterfaceName, Bridge>,
     /// Gateways of the routes in all tables.
     pub gateways: BTreeSet<IpAddr>,
     /// Neighbours with a link-layer address that is known, or was a moment ago, except those on `kube-ipvs0`.
     pub neighbours: Neighbours,
-    /// Addresses that the networks were not asked for, because there were too many for one reading.
+    /// IPs that were not probed by ARP or NDP, because there were too many for one reading.
     pub unasked: BTreeSet<IpAddr>,
     /// Listening sockets. `None`: the kernel does not report them.
     pub listeners: Option<Listeners>,
@@ -41,20 +41,20 @@ pub struct Surroundings {
 /// An interface of the node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Link {
-    /// Whether it is the end of a tunnel.
+    /// Whether the interface is a tunnel device.
     pub tunnel: bool,
-    /// Its addresses, without link-local ones.
+    /// The interface's IPs, except link-local ones.
     pub addresses: BTreeSet<IpAddr>,
 }
 
 /// A bridge of the node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Bridge {
-    /// Its MAC address, and those of the interfaces on top of it.
+    /// The MAC addresses of the bridge and of the interfaces stacked on it.
     pub macs: Vec<[u8; 6]>,
-    /// Its addresses with their prefixes, without link-local ones.
+    /// The bridge's IPs with their prefix lengths, except link-local ones.
     pub subnets: Vec<IpNet>,
-    /// The families whose frames br_netfilter shows to the hooks of IP.
+    /// The IP families whose bridged frames br_netfilter passes to the IP netfilter hooks.
     pub filtered: Vec<Family>,
 }
 
@@ -63,14 +63,14 @@ pub struct Bridge {
 pub struct Listeners {
     /// Sockets that accept traffic to a port: listening TCP and SCTP sockets, unconnected UDP sockets.
     sockets: BTreeSet<Socket>,
-    /// The ports from which the node connects to others, unless a program chooses one itself.
+    /// The node's ephemeral port range.
     sources: Option<RangeInclusive<u16>>,
 }
 
 type Socket = (Protocol, u16, IpAddr);
 
 impl Listeners {
-    /// No socket yet, and these ports for the node's own connections.
+    /// Creates an empty socket list, with `sources` as the ephemeral port range.
     pub fn new(sources: RangeInclusive<u16>) -> Self {
         Self {
             sockets: BTreeSet::new(),
@@ -78,8 +78,8 @@ impl Listeners {
         }
     }
 
-    /// The ports from which the node connects to others, if `port` is one of them. IPVS would take an answer to such a connection for
-    /// a new one to the Service (`tcp_conn_schedule` of `ip_vs_proto_tcp.c`).
+    /// The ephemeral port range, if it contains `port`. On such a port, IPVS would mistake a reply to the node's own connection for
+    /// a new connection to the Service (`tcp_conn_schedule` in `ip_vs_proto_tcp.c`).
     pub fn connects_from(&self, port: u16) -> Option<&RangeInclusive<u16>> {
         self.sources.as_ref().filter(|ports| ports.contains(&port))
     }
@@ -116,10 +116,10 @@ impl Listeners {
 pub struct Recent(BTreeMap<Socket, Instant>);
 
 impl Recent {
-    /// How long a socket that is gone still counts.
+    /// How long a closed socket still reserves its port.
     pub const KEPT: Duration = Duration::from_secs(30);
 
-    /// Adds the sockets that were there a short time ago.
+    /// Records the current `listeners`, and returns them with the recently closed sockets added.
     pub fn join(&mut self, mut listeners: Listeners, now: Instant) -> Listeners {
         self.0.extend(listeners.sockets.iter().map(|s| (*s, now)));
         self.0

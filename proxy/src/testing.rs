@@ -129,7 +129,7 @@ pub(crate) fn port(number: u16, protocol: Protocol) -> ServicePort {
     }
 }
 
-/// Turns it into a LoadBalancer Service with an address.
+/// Turns `service` into a LoadBalancer Service with this VIP.
 pub(crate) fn balanced(mut service: Service, vip: &str) -> Service {
     service.service_type = ServiceType::LoadBalancer;
     let ip = ip(vip);
@@ -150,7 +150,7 @@ pub(crate) fn endpoint(host: &str) -> Endpoint {
     }
 }
 
-/// A slice of a Service that serves its ports 80 on 8080.
+/// An EndpointSlice for `service`. Each target port is the Service port plus 8000.
 pub(crate) fn slice(service: &Service, endpoints: Vec<Endpoint>) -> EndpointSlice {
     let ports = service.ports.iter().map(|p| EndpointPort {
         name: p.name.clone(),
@@ -181,7 +181,7 @@ pub(crate) fn upsert_slice(slice: EndpointSlice) -> Change {
     Change::Upsert(Object::EndpointSlice(Arc::new(slice)))
 }
 
-/// Service and IPv4 slice.
+/// The changes that add `service` and an IPv4 EndpointSlice with these hosts.
 pub(crate) fn served(service: &Service, hosts: &[&str]) -> Vec<Change> {
     let endpoints = hosts.iter().map(|h| endpoint(h)).collect();
     vec![
@@ -255,7 +255,7 @@ impl Harness {
         }
     }
 
-    /// Applies the difference. Nothing may be refused.
+    /// Applies the diff to the in-memory kernel, and asserts that every operation succeeds.
     pub(crate) fn put(&mut self, touched: &Touched) -> Vec<Op> {
         let ops = diff(&self.held, &self.desired, touched);
         let failed = self.kernel.apply(&ops);
@@ -270,7 +270,6 @@ impl Harness {
         ops
     }
 
-    /// The status of a Service.
     pub(crate) fn status(&self, key: &ObjectKey) -> Option<ServiceStatus> {
         let plan = self.desired.plan(&self.state, key)?;
         self.desired.status(&self.state, key, &plan)
@@ -288,7 +287,7 @@ impl Harness {
         self.put(&touched)
     }
 
-    /// The process ends and another starts on the same kernel with the same objects. Returns what it changes.
+    /// Simulates an agent restart with the same kernel and objects. Returns the new agent's operations.
     pub(crate) fn restart(&mut self) -> Vec<Op> {
         self.held = self.kernel.held.clone();
         self.look();

@@ -29,8 +29,8 @@ pub struct Node {
     /// `metadata.deletionTimestamp` is set, or the node carries the taint `ToBeDeletedByClusterAutoscaler` or
     /// `node.kubernetes.io/out-of-service`.
     pub leaving: bool,
-    /// Whether the node is being drained: `spec.unschedulable` is true (`kubectl cordon`), or the annotation `ferrolb.io/drain` is "true".
-    /// Other nodes take over its VIPs if they can.
+    /// Whether the node is drained (the annotation `ferrolb.io/drain` is "true"; `labels` then has the key `drain`) or only cordoned
+    /// (`spec.unschedulable`). A drain moves all VIPs that other nodes can take; a cordon moves only layer 2 VIPs whose sessions survive.
     pub draining: bool,
     /// The annotation `ferrolb.io/rebalance`: VIPs are rebalanced across all nodes until this Unix time in seconds.
     pub rebalance_until: Option<i64>,

@@ -1,4 +1,4 @@
-//! The steps about the agent that runs on this machine: what `ferrolb status` shows as wrong. Pure.
+//! Turns the local agent's problems, as `ferrolb status` shows them, into check steps. Pure.
 
 use std::io::ErrorKind;
 

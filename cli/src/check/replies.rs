@@ -1,4 +1,4 @@
-//! Whether this machine's replies to clients behind a router leave where the requests arrive.
+//! Checks for asymmetric routing: replies to clients behind a router should leave on the interface where the requests arrive.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,8 +16,8 @@ use crate::steps::{CheckStep, Mark};
 /// An address, and the interfaces on which its requests arrive.
 type Arrival<'a> = (IpAddr, Vec<&'a Link>);
 
-/// The step. With the status of a node that runs here, it is about the addresses of Services. Otherwise no pool is known, and the
-/// machine's own addresses stand for those of their subnets, with the `planned` datapath.
+/// Checks the reply path of the Service IPs in the local agent's status. Without an agent no pool is known, so the
+/// machine's own IPs stand in for their subnets, with the `planned` datapath.
 pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> CheckStep {
     let datapath = node.map_or(planned, |node| datapath_named(&node.proxy));
     let step = |mark, says| CheckStep {
@@ -38,7 +38,7 @@ pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> C
     let (mut warned, mut warnings) = (BTreeSet::new(), Vec::new());
     for (address, links) in arrivals {
         let Some(link) = links.first() else { continue };
-        // One cure serves a whole subnet.
+        // One fix covers a whole subnet, so warn once per subnet.
         let place = (link.index, subnet(&host, link, address));
         if warned.contains(&place) {
             continue;
@@ -60,7 +60,7 @@ pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> C
     }
 }
 
-/// The addresses that the node announces, and those on its subnets that it may take over.
+/// The VIPs that the node announces or may take over on its subnets, each with its ingress interfaces.
 fn of_services<'a>(
     host: &'a HostSnapshot,
     lans: &[&'a Link],

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::steps::{CheckStep, Mark, step};
 
-/// The files that distributions load at boot, and the folders that these include.
+/// The nftables files that distributions load at boot, and the directories that those files include, relative to `/etc`.
 const SAVED: [&str; 5] = [
     "nftables.conf",
     "nftables.nft",

@@ -1,7 +1,7 @@
-//! What one node of a cluster answers about the Service in its kernel, or why it does not answer. Pure.
+//! Parses one node's answer about a Service, or describes why the node did not answer. Pure.
 //!
 //! The answer is the output of `ferrolb explain -o json` in the pod of the node's agent. Whoever controls that node can write anything
-//! there, so only short texts of it are used, and they are made harmless where they are shown.
+//! there, so its strings are truncated here and sanitised when displayed.
 
 #[cfg(test)]
 mod tests;
@@ -19,20 +19,20 @@ use crate::steps::{CheckStep, Mark};
 /// The longest text that is taken from an answer, in characters.
 const MAX_TEXT_CHARS: usize = 1000;
 
-/// What is known about one node.
+/// One node's result for the Service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Answer {
     pub(super) node: String,
     pub(super) mark: Mark,
-    /// What is wrong there, or why nobody knows. Nodes with the same cause have the same text.
+    /// The node's fault, or why its state is unknown. Nodes with the same cause have the same text.
     pub(super) says: String,
-    /// What failed, in the words of the one who noticed it.
+    /// The underlying error message, from the agent, the kubelet or the API server.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) error: String,
-    /// Its part in announcing the Service, as a sentence without a subject.
+    /// The node's role in announcing the Service, as a sentence without a subject.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) election: String,
-    /// Its steps that only a node can take.
+    /// The results of the checks that only the node itself can run.
     #[serde(skip)]
     pub(super) quoted: Vec<CheckStep>,
 }
@@ -40,24 +40,24 @@ pub(super) struct Answer {
 /// Why a node does not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AskError {
-    /// The agents are not where they are looked for.
+    /// No agent pod was found behind the agents' headless Service.
     #[error(
         "no pod of an agent is known: name the headless Service of the agents with --agents-service, or run `ferrolb explain` on a node"
     )]
     NoAgents,
-    /// Their pods could not be listed.
+    /// The agent pods could not be listed.
     #[error("the pods of the agents are not known: {0}")]
     Unlisted(Refusal),
-    /// The API server does not let this user ask.
+    /// The user has no RBAC permission for `pods/exec`.
     #[error(
         "you may not ask the nodes: that needs the right to get and create pods/exec in namespace {namespace}. Without it, run `ferrolb \
          explain` on a node (the API server says: {said})"
     )]
     Forbidden { namespace: String, said: String },
-    /// The agent has ended, and its node is there.
+    /// The agent has exited, but its node is reachable.
     #[error("the agent does not run: {said}")]
     Down {
-        /// The last line of its log.
+        /// The last line of the agent's log.
         said: String,
     },
     /// The pod cannot run a command, and it is not ready either.
@@ -70,32 +70,32 @@ pub(super) enum AskError {
         "the API server cannot run a command in the agent's pod: check that it reaches the kubelet, usually at port 10250"
     )]
     Unreached { why: String },
-    /// It takes too long.
+    /// The query to the node timed out.
     #[error("no answer in time: the node or its network is slow or down")]
     Late,
-    /// The time for all nodes was up before its turn.
+    /// The overall timeout expired before this node was queried.
     #[error("not asked, because the others took too long: run `ferrolb explain` on the node")]
     NoTurn,
-    /// The program there did not explain the Service.
+    /// `ferrolb explain` in the agent's pod printed no explanation.
     #[error("the agent gave no explanation: see its log")]
     Failed { why: String },
-    /// It is not what this version expects.
+    /// The answer is not in the format that this version expects.
     #[error(
         "the answer cannot be read: the agent may have another version. Run `ferrolb explain` on the node"
     )]
     Unreadable,
 }
 
-/// What a command in a pod has left.
+/// The output and exit code of a pod exec.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Output {
     pub(super) stdout: Vec<u8>,
     pub(super) stderr: Vec<u8>,
-    /// `None`: it did not run, or nobody knows how it ended.
+    /// The exit code. `None`: the command did not run, or its result is unknown.
     pub(super) code: Option<u8>,
 }
 
-/// The part of an explanation that counts here.
+/// The fields of a node's JSON explanation that this module reads.
 #[derive(Debug, Deserialize)]
 struct ExplanationJson {
     steps: Vec<StepJson>,
@@ -116,7 +116,7 @@ struct ProblemJson {
 }
 
 impl AskError {
-    /// The node's line. That an agent does not run is a fault; anything else only means that nobody knows.
+    /// Converts the error to the result for `node`. A stopped agent is a fault; any other error leaves the node's state unknown.
     pub(super) fn of(self, node: &str) -> Answer {
         let says = short(&self.to_string());
         let mark = match self {
@@ -138,20 +138,20 @@ impl AskError {
     }
 }
 
-/// The command that a node's agent runs in its own pod.
+/// The `ferrolb explain` command line to run in an agent's pod.
 pub(super) fn command(
     service: &ObjectKey,
     client: Option<IpAddr>,
     port: Option<u16>,
 ) -> Vec<String> {
-    // The image contains this program and nothing else.
+    // The image contains only the ferrolb binary.
     let usual = ["/ferrolb", "explain", "-o", "json", &service.to_string()].map(str::to_owned);
     let client = client.map(|client| format!("--client={client}"));
     let port = port.map(|port| format!("--client-port={port}"));
     usual.into_iter().chain(client).chain(port).collect()
 }
 
-/// Reads the output of that command.
+/// Parses a node's output of `ferrolb explain -o json`.
 pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
     let answer = |mark, says: &str| Answer {
         node: node.to_owned(),
@@ -176,7 +176,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
     let steps = || told.steps.iter();
     let kernel = steps().find(|step| step.title == IN_KERNEL);
     let kernel = kernel.ok_or(AskError::Unreadable)?;
-    // The proxy of a node reports what its own kernel, packet filter or ports prevent.
+    // A node's proxy reports problems with its own kernel, firewall or ports.
     let problem = told.around.iter().find(|problem| problem.origin == "proxy");
     let problem = problem.map(|problem| problem.message.as_str());
     // A Service without an address, for example, is not in the kernel either.
@@ -206,7 +206,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
     }
 }
 
-/// The step with this title from one of the nodes that know: the first of those whose mark comes first in `order`.
+/// Quotes the step `title` from one node: the first node with the mark that comes earliest in `order`.
 pub(super) fn quote(
     answers: &[Answer],
     title: &'static str,
@@ -225,18 +225,18 @@ pub(super) fn quote(
     })
 }
 
-/// The order for a step that must be well on every node.
+/// The `quote` order for a step that must pass on every node.
 pub(super) const WORST_FIRST: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Good];
-/// The order for a step that needs only one node.
+/// The `quote` order for a step that needs to pass on only one node.
 pub(super) const BEST_FIRST: [Mark; 3] = [Mark::Good, Mark::Warning, Mark::Fault];
 
-/// What `ferrolb` writes before it ends with an error.
+/// Extracts the error message from ferrolb's stderr or log.
 pub(super) fn complaint(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     short(text.trim().trim_start_matches("ferrolb: "))
 }
 
-/// A text on one line and of bounded length.
+/// Collapses `text` to one line of at most `MAX_TEXT_CHARS` characters.
 fn short(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().take(MAX_TEXT_CHARS).collect();
     words.join(" ").chars().take(MAX_TEXT_CHARS).collect()

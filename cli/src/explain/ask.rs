@@ -1,5 +1,5 @@
-//! Asks the agents of a cluster: the API server runs `ferrolb explain` in the pod of each. So it authenticates the user, its roles decide,
-//! and its audit log shows who asked. The agents need no port, certificate or right for this.
+//! Queries a cluster's agents by running `ferrolb explain` through pod exec. The API server authenticates the user, applies RBAC
+//! and writes the audit log, so the agents need no port, certificate or permission for these queries.
 
 #[cfg(test)]
 mod tests;
@@ -21,13 +21,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::answer::{Answer, AskError, Output, complaint, read};
 
-/// The limit for all nodes.
+/// The timeout for querying all nodes.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The limit for one node.
+/// The timeout for querying one node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How many nodes are asked at a time.
+/// How many nodes are queried concurrently.
 const MAX_CONCURRENT_NODES: usize = 16;
-/// The limit on each output of a node, in bytes.
+/// The size limit for each of a node's stdout and stderr.
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 /// The limit on the last line of an agent's log, in bytes.
 const MAX_LOG_LINE_BYTES: i64 = 4096;
@@ -38,9 +38,9 @@ const CONTAINER: &str = "node";
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Agent {
     pod: String,
-    /// It passes its readiness probe.
+    /// The pod passes its readiness probe.
     ready: bool,
-    /// Another one takes its place.
+    /// The pod is terminating.
     leaving: bool,
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn all(
         }
         match running.join_next().await {
             Some(Ok(Ok(answer))) => answers.push(answer),
-            // Whoever may not ask one agent may not ask the others.
+            // A user who may not exec into one agent pod may not exec into the others.
             Some(Ok(Err((_, why @ AskError::Forbidden { .. })))) => return Err(why),
             Some(Ok(Err((node, why)))) => answers.push(why.of(&node)),
             Some(Err(error)) => tracing::debug!("a question ended early: {error}"),
@@ -170,7 +170,7 @@ fn by_node(slices: Vec<EndpointSlice>) -> BTreeMap<String, Agent> {
     agents
 }
 
-/// Runs the question in an agent's pod.
+/// Runs `command` in an agent's pod.
 async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Output, AskError> {
     let how = AttachParams::default().container(CONTAINER).stdin(false);
     let mut process = match pods.exec(&agent.pod, command, &how).await {
@@ -184,7 +184,7 @@ async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Out
             None => Ok(None),
         }
     };
-    // Each output must be read for the other one to continue.
+    // Read stdout and stderr concurrently, because an unread stream blocks the other.
     let (stdout, stderr, status) =
         tokio::try_join!(whole(process.stdout()), whole(process.stderr()), ended)?;
     let status = status.unwrap_or_default();
@@ -198,18 +198,18 @@ async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Out
     }
 }
 
-/// Why the API server does not run the command.
+/// Classifies the error of a failed exec request.
 async fn refused(pods: &Api<Pod>, agent: &Agent, error: &kube::Error) -> AskError {
     let namespace = pods.namespace().unwrap_or_default().to_owned();
     match (refusal(error, "create pods/exec"), error) {
         (Refusal::Forbidden { said, .. }, _) => AskError::Forbidden { namespace, said },
-        // The words of a kubelet, which the API server passes on.
+        // The API server relays the kubelet's message.
         (_, kube::Error::Api(status)) => silent(pods, agent, status.message.clone()).await,
         (refusal, _) => silent(pods, agent, refusal.to_string()).await,
     }
 }
 
-/// Why a pod does not run the command. If its kubelet has the agent's log, the node is there and the agent is not.
+/// Diagnoses a pod that cannot run the command. If the kubelet returns an unready pod's log, the node is up and the agent is down.
 async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> AskError {
     if agent.ready {
         return AskError::Unreached { why };
@@ -233,7 +233,7 @@ async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> AskError {
     }
 }
 
-/// An output up to its end.
+/// Reads a stream to its end. Fails at `MAX_OUTPUT_BYTES`.
 async fn whole(output: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, AskError> {
     let mut bytes = Vec::new();
     if let Some(output) = output {

@@ -8,7 +8,7 @@ use ferrolb_node::report::unrouted;
 use super::titles::BGP;
 use crate::steps::{CheckStep, Mark};
 
-/// Why a peer that should get an address does not.
+/// Explains why a BGP peer does not get a route that it should get.
 fn trouble(peer: &PeerStatus, family: &str) -> String {
     let why = match peer.session.state {
         SessionState::Established => peer.session.withheld.get(family),

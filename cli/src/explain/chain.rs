@@ -1,4 +1,4 @@
-//! The steps, and which of them a reason belongs to. Pure.
+//! Builds the main steps of an explanation, and maps each status reason to the step that fails. Pure.
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Consequence, Part, Problem, Subject, kinds};
@@ -13,19 +13,19 @@ use super::titles::IN_KERNEL;
 use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark};
 
-/// All steps, and the problems around them.
+/// The result of `ferrolb explain`: all steps, and the related problems.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Explanation {
     /// `NAMESPACE/NAME`. `None`: the agent knows no Service yet.
     pub(super) service: Option<String>,
     pub(super) steps: Vec<CheckStep>,
     pub(super) around: Vec<Problem>,
-    /// What the nodes of a cluster say. A node that was asked itself has none.
+    /// The answers of a cluster's nodes. Empty when the local agent was queried directly.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) nodes: Vec<Answer>,
 }
 
-/// Puts the step about the election after the one about the announcement, if the Service has that.
+/// Inserts the election step after the announcement step. Does nothing if there is no announcement step.
 pub(super) fn add_election(explanation: &mut Explanation, step: CheckStep) {
     if let Some(at) = explanation
         .steps
@@ -36,7 +36,7 @@ pub(super) fn add_election(explanation: &mut Explanation, step: CheckStep) {
     }
 }
 
-/// Names the other Services that have an address of this one.
+/// Adds the names of the Services that share an IP with `service` to the address step.
 pub(super) fn add_sharers<'a>(
     explanation: &mut Explanation,
     service: &ServiceStatus,
@@ -78,7 +78,7 @@ const STAGES: [(Stage, &str); 6] = [
     (Stage::Granted, "it gets everything that it asks for"),
 ];
 
-/// The step that a reason stops. `None`: it stops nothing.
+/// The stage that fails for `reason`. `None`: the reason blocks no stage.
 fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
     use Reason as R;
     Some(match reason {
@@ -98,7 +98,7 @@ fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
         | R::InvalidRequest
         | R::NoMajority
         | R::NoClusterIp => match has_address {
-            // It keeps what it had before.
+            // The Service keeps its previous IP.
             true => Stage::Granted,
             false => Stage::Address,
         },
@@ -131,7 +131,7 @@ fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
     })
 }
 
-/// The step with the fault.
+/// The stage at which a Service fails, if any.
 fn fault(service: &ServiceStatus) -> Option<Stage> {
     let stopped = service.is_degraded() || service.state == ServiceState::Ignored;
     stopped.then(|| {
@@ -143,12 +143,12 @@ fn fault(service: &ServiceStatus) -> Option<Stage> {
     })
 }
 
-/// Whether the steps lead as far as the kernel. If not, no node needs to be asked about it.
+/// Whether the Service passes every stage before kernel programming. If not, the nodes need not be queried.
 pub(super) fn reaches_kernel(service: &ServiceStatus) -> bool {
     fault(service).is_none_or(|fault| fault >= Stage::Programmed)
 }
 
-/// The explanation of a node that has not read all objects yet. It knows no Service, which does not mean that there is none.
+/// The explanation from an agent that has not read all objects yet, and so cannot tell whether the Service exists.
 pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
     let waits = problems
         .iter()
@@ -166,7 +166,7 @@ pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
     })
 }
 
-/// Explains a Service. `kernel`: the step about the kernel, as it is without an earlier fault.
+/// Explains a Service. `kernel` is the kernel step to show if no earlier step fails.
 pub(super) fn explain(
     service: &ServiceStatus,
     problems: &[Problem],
@@ -185,7 +185,7 @@ pub(super) fn explain(
                 (Mark::Fault, kernel.says.clone())
             }
             Some(fault) if fault == stage => (Mark::Fault, service.message.clone()),
-            // Whoever has no endpoints, or not all that it wants, is served as far as that.
+            // Missing endpoints or a denied request do not block the later stages.
             Some(fault) if fault < stage && fault < Stage::Endpoints => {
                 (Mark::Unknown, String::new())
             }
@@ -220,8 +220,8 @@ fn may_hide_refusal(service: &ServiceStatus, problems: &[Problem]) -> bool {
     service.state == ServiceState::Pending || problems.iter().any(lacks_leases)
 }
 
-/// What is wrong although a node announces the Service. A second machine on its address takes clients away. Other problems of the
-/// speaker, such as members that do not hear each other, only threaten that.
+/// Finds a problem with an announced Service. An IP conflict is a fault, because the other machine takes traffic. Other speaker
+/// problems, such as members that cannot reach each other, only risk a conflict and are warnings.
 fn contested(service: &ServiceStatus, problems: &[Problem]) -> Option<(Mark, String)> {
     let mut own = problems.iter().filter(|p| concerns(p, service));
     if let Some(conflict) = own
@@ -244,7 +244,7 @@ fn contested(service: &ServiceStatus, problems: &[Problem]) -> Option<(Mark, Str
     own.find(of_speaker).map(|_| (Mark::Warning, says))
 }
 
-/// What is known about a step without a fault.
+/// The mark and the details to show for a stage that has not failed.
 fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
     let addresses = service.addresses.iter();
     let (known, says) = match stage {
@@ -276,8 +276,8 @@ fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
     (if known { Mark::Good } else { Mark::Unknown }, says)
 }
 
-/// Whether a problem may have to do with a Service: it is about the Service itself, its pool or one of its addresses, or about what
-/// all of them need.
+/// Whether a problem may affect a Service: its subject is the Service, its pool or one of its IPs, or something that
+/// all Services depend on.
 fn concerns(problem: &Problem, service: &ServiceStatus) -> bool {
     match &problem.subject {
         Subject::Object {

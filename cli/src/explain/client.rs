@@ -1,4 +1,4 @@
-//! The steps about clients: whether the Service admits one, whether the announcing node takes its packets, and where the replies go.
+//! The client steps: whether the source ranges admit a client, whether the announcing node accepts its packets, and the reply path.
 
 mod unchecked;
 
@@ -22,7 +22,7 @@ const SOURCE_RANGES_TITLE: &str = "it admits the client";
 /// The marks that outrank a good result for another IP or node, the worst first.
 const DOUBTS: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Unknown];
 
-/// The steps about a client, of which the caller knows those about its `ways`. Pure.
+/// Prepends the source range check for `client` to the routing steps in `ways`. Pure.
 pub(super) fn steps(
     service: &ServiceStatus,
     client: Option<IpAddr>,
@@ -69,7 +69,7 @@ fn admitted(ranges: &[IpNet], client: IpAddr) -> CheckStep {
     CheckStep { title, mark, says }
 }
 
-/// The addresses that this node announces or is a target for, each with the names of its interfaces.
+/// The IPs that `node` announces or is a direct forwarding target for, each with its interface names.
 fn announced<'a>(service: &'a ServiceStatus, node: &str) -> BTreeMap<IpAddr, &'a [String]> {
     let vips = service.addresses.iter().map(|a| (a.ip, &*a.interfaces));
     let all = vips.chain(service.external_ips.iter().map(|a| (a.ip, &*a.interfaces)));
@@ -107,8 +107,8 @@ pub(super) async fn ways_here(
     steps
 }
 
-/// Asks the kernel of this machine for the way of a client's packets and of the replies. Without a client, it asks about those behind a
-/// router. Only the announcing node and the targets know on which interfaces the packets arrive.
+/// Checks this machine's routes for a client's packets and the replies. Without `client`, assumes a client behind a
+/// router. Only the announcing node and the direct forwarding targets know on which interfaces the packets arrive.
 async fn check_routes(
     node: &str,
     service: &ServiceStatus,
@@ -140,7 +140,7 @@ async fn check_routes(
             None => None,
         };
         let replies = match &taken {
-            // That step has the cure.
+            // The `rp_filter` step already shows the fix.
             Some(taken) if taken.mark == Mark::Fault => replies(
                 Mark::Unknown,
                 "not checked, because the requests are dropped".to_owned(),

@@ -1,4 +1,4 @@
-//! The steps from a client to an API server behind the address of a control plane. Pure.
+//! The steps from a client to an API server behind the control-plane VIP. Pure.
 
 use ferrolb_api::problem::kinds;
 use ferrolb_node::internal::status::{

@@ -1,4 +1,4 @@
-//! The step about direct forwarding: which nodes get the connections, and which one gets those of a client.
+//! The direct forwarding (DSR) step: which nodes get the connections, and which node gets a given client's.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,7 +10,7 @@ use super::kernel::names;
 use super::titles::DIRECT;
 use crate::steps::{CheckStep, Mark};
 
-/// `None` without direct forwarding.
+/// The direct forwarding step for one node. `None` if the Service does not use direct forwarding.
 pub(super) fn of_node(
     service: &ServiceStatus,
     client: Option<IpAddr>,
@@ -18,7 +18,7 @@ pub(super) fn of_node(
 ) -> Option<CheckStep> {
     let is_asked =
         |one: &&DirectStatus| client.is_none_or(|client| client.is_ipv4() == one.server.is_ipv4());
-    // Most ports have the same way.
+    // Group the ports by path, because most ports share one.
     let (mut ways, mut mark) = (Vec::<(String, Vec<String>)>::new(), Mark::Good);
     for one in service.direct.iter().filter(is_asked) {
         let (mut says, server) = (

@@ -1,4 +1,4 @@
-//! The step about the election: the part that each node has in announcing the addresses of a Service. Pure.
+//! The election step: each node's role in announcing a Service's VIPs. Pure.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) fn applies(service: &ServiceStatus) -> bool {
         .any(|a| a.bgp.is_none() || a.barred != Some(Reason::NoAdvertisement))
 }
 
-/// What a node says about itself. Its part in the election is never the fault: the step before names that.
+/// Describes one node's role in the election. Never a fault, because the announcement step reports that fault.
 pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep {
     let part = |address: &AddressStatus| {
         let ip = address.ip;
@@ -43,7 +43,7 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep
     step(service, format!("{THIS_NODE}{}", parts.join("; ")))
 }
 
-/// What all nodes of a cluster say, each sentence once. `None`: no node has said anything.
+/// Merges the election roles of all nodes, grouping identical sentences. `None`: no node reported a role.
 pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<CheckStep> {
     let mut parts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for answer in answers.iter().filter(|answer| !answer.election.is_empty()) {
@@ -55,7 +55,7 @@ pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<
     (!says.is_empty()).then(|| step(service, says.join(". ")))
 }
 
-/// The most sentences of different nodes that are shown: there are about as many reasons.
+/// The maximum number of distinct sentences in the election step, roughly one per possible reason.
 const MAX_SENTENCES: usize = 12;
 
 fn step(service: &ServiceStatus, says: String) -> CheckStep {

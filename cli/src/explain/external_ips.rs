@@ -1,4 +1,4 @@
-//! The step about who answers on the LAN for the addresses in `spec.externalIPs`. It is never a fault, because a router may send them
+//! The step that shows who answers ARP or NDP for `spec.externalIPs`. Never a fault, because a router may route these IPs
 //! to the nodes. Pure.
 
 use ferrolb_node::internal::status::ServiceStatus;
@@ -7,10 +7,10 @@ use super::answer::{Answer, BEST_FIRST, quote};
 use super::titles::EXTERNAL_IPS;
 use crate::steps::{CheckStep, Mark};
 
-/// How many addresses the step has a sentence for.
+/// The maximum number of externalIPs that the step describes.
 const MAX_SENTENCES: usize = 3;
 
-/// What a status says, the unanswered addresses first. `None`: the Service has no externalIP.
+/// Describes the externalIPs in a Service's status, the unanswered ones first. `None`: the Service has no externalIP.
 pub(super) fn of_node(service: &ServiceStatus) -> Option<CheckStep> {
     let mut all: Vec<_> = service.external_ips.iter().collect();
     all.sort_by_key(|address| (address.answered != Some(false), address.answered));
@@ -29,7 +29,7 @@ pub(super) fn of_node(service: &ServiceStatus) -> Option<CheckStep> {
     })
 }
 
-/// What the nodes of a cluster say. One that has an address on an interface may be the only one to know.
+/// Quotes the best externalIPs result among the nodes. A node that has the IP on an interface may be the only one to know.
 pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<CheckStep> {
     quote(answers, EXTERNAL_IPS, BEST_FIRST).or_else(|| of_node(service))
 }

@@ -1,4 +1,4 @@
-//! The step about the time after which the kernel forgets an idle TCP connection. Every Service has that limit, so it is no warning.
+//! The step that shows the kernel's idle timeout for TCP connections. Every Service has this timeout, so it is not a warning.
 
 use ferrolb_node::internal::status::{ServiceState, ServiceStatus};
 use ferrolb_proxy::datapath::Kind;
@@ -9,7 +9,7 @@ use crate::steps::{CheckStep, Mark};
 
 const CONNTRACK_TIMEOUT: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established";
 
-/// Asks the kernel of this machine. `None`: no TCP connection to the Service passes ferrolb's proxy.
+/// Reads the TCP idle timeout from the local kernel. `None`: no TCP connection to the Service passes through ferrolb's proxy.
 pub(super) async fn of_node(datapath: Option<Kind>, service: &ServiceStatus) -> Option<CheckStep> {
     let has_tcp = service.ports.iter().any(|port| port.ends_with("/TCP"));
     if !has_tcp || service.state == ServiceState::Ignored {

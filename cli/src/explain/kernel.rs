@@ -1,4 +1,4 @@
-//! The step about the kernel: what one node knows about itself, or what all nodes of a cluster answer, as one sentence. Pure.
+//! The kernel step: summarises whether a Service is programmed on one node, or on all nodes of a cluster. Pure.
 
 #[cfg(test)]
 mod tests;
@@ -13,16 +13,16 @@ use super::titles::IN_KERNEL;
 use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark};
 
-/// The step about the kernels of a cluster.
+/// The title of the kernel step for a cluster.
 const IN_EVERY_KERNEL: &str = "it is in the kernel of every node";
 
-/// How many nodes a sentence names.
+/// The maximum number of nodes listed in a sentence.
 const MAX_NAMED_NODES: usize = 3;
-/// How many causes the step gives.
+/// The maximum number of distinct causes in the kernel step.
 const MAX_CAUSES: usize = 4;
 
-/// The step of a node. `proxy`: its kind of proxy, as in its status. A firewall that drops the traffic of Services is a fault; other
-/// problems of the proxy may leave this Service alone.
+/// The kernel step for one node. `proxy`: the proxy mode in its status. A firewall that drops Service traffic is a fault; other
+/// proxy problems are warnings, because they may not affect this Service.
 pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
     let mut own = problems.iter().filter(|p| {
         p.subject == Subject::part(Part::Proxy) && !is_reported_as(p, LOST_CONNECTIONS)
@@ -41,14 +41,14 @@ pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
     CheckStep { title, mark, says }
 }
 
-/// What a firewall may do to the clients of a Service. They arrive only at the node that announces it.
+/// The node's firewall warning, if the node announces one of the Service's VIPs. Clients arrive only at the announcing node.
 pub(super) fn firewall<'a>(status: &'a NodeStatus, service: &ServiceStatus) -> Option<&'a String> {
     let all = service.addresses.iter();
     let mut own = all.filter(|a| a.node.as_deref() == Some(&status.node));
     own.find_map(|a| status.firewall.get(&Family::of(a.ip).to_string()))
 }
 
-/// The step of a cluster: on how many nodes all is well, and each cause once with the nodes that have it.
+/// The kernel step for a cluster: the number of healthy nodes, and each distinct cause with the affected nodes.
 pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     let title = IN_EVERY_KERNEL;
     let mut causes: Vec<(&Answer, Vec<&str>)> = Vec::new();
@@ -87,7 +87,7 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     CheckStep { title, mark, says }
 }
 
-/// The step of a cluster whose nodes could not be asked at all.
+/// The kernel step for a cluster in which no node could be queried.
 pub(super) fn unasked(why: &AskError) -> CheckStep {
     CheckStep {
         title: IN_EVERY_KERNEL,
@@ -96,7 +96,7 @@ pub(super) fn unasked(why: &AskError) -> CheckStep {
     }
 }
 
-/// The order of the causes. With the last two, the Service is in the kernel.
+/// The sort key for causes, the worst first. With `Warning` or `Good`, the Service is programmed.
 fn severity(mark: Mark) -> u8 {
     match mark {
         Mark::Fault => 0,
@@ -106,7 +106,7 @@ fn severity(mark: Mark) -> u8 {
     }
 }
 
-/// `a`, `a and b`, `a, b and c`, `a, b and 7 more`.
+/// Formats a list of names: `a`, `a and b`, `a, b and c`, `a, b and 7 more`.
 pub(super) fn names(nodes: &[&str]) -> String {
     status::names(nodes, MAX_NAMED_NODES)
 }

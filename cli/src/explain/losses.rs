@@ -1,5 +1,5 @@
-//! The steps about what has become of new connections, and about a cause that the kernel shows. They come first: a loss is observed,
-//! while the other steps are reasons.
+//! The steps about lost connections, and about disabled IP forwarding as a cause. They come first, because a loss is observed,
+//! while the other steps are possible causes.
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;
@@ -27,7 +27,7 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> Option<Ch
     })
 }
 
-/// What each node has seen, the faults first. For a node that could not be asked, its Lease speaks through the `problems`. Pure.
+/// The connection losses on each node, faults first. For a node that could not be queried, uses the `problems` from its Lease. Pure.
 pub(super) fn of_cluster(
     answers: &[Answer],
     problems: &[Problem],
@@ -56,7 +56,7 @@ pub(super) fn of_cluster(
     steps
 }
 
-/// The interfaces of this machine that forward no IPv4. For IPv6, Linux has one switch, which the agent keeps on.
+/// Warns about local interfaces with IPv4 forwarding off. For IPv6, Linux has one global sysctl, which the agent keeps on.
 pub(super) async fn forwarding(service: &ServiceStatus) -> Option<CheckStep> {
     service.cluster_ips.iter().find(|ip| ip.is_ipv4())?;
     let host = crate::reply_path::interfaces().await.ok()?;

@@ -1,4 +1,4 @@
-//! `ferrolb migrate apply` and `ferrolb migrate undo`: check, show the plan, ask, and carry it out.
+//! `ferrolb migrate apply` and `ferrolb migrate undo`: run the preflight checks, show the plan, ask for confirmation, and execute.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -72,7 +72,7 @@ pub(crate) fn main(args: &ApplyArgs, to: Side) -> Result<(), Error> {
     api::runtime()?.block_on(migrate(args, to))
 }
 
-/// Prints a line that is made harmless for the terminal, because it may contain names from the cluster.
+/// Prints a line, sanitised for the terminal because it may contain names from the cluster.
 fn say(line: &str) -> Result<(), Error> {
     print(format!("{}\n", harmless(line)).as_bytes())
 }
@@ -198,7 +198,7 @@ async fn check_node(
     args: &ApplyArgs,
 ) -> Vec<CheckStep> {
     let arguments = [format!("--proxy={}", proxy.unwrap_or("none"))];
-    // Retry on faults: an agent that has just changed its role is not heard for a moment.
+    // Retry on faults: an agent that has just changed its role is briefly unreachable for the other members.
     let faultless = async || {
         let found = cluster.inspect(node, &arguments).await?;
         match found.faults.is_empty() {

@@ -1,4 +1,4 @@
-//! Carries out the steps of a migration in a cluster, and judges them.
+//! Executes and verifies the steps of a migration in a cluster.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,17 +19,17 @@ use crate::survey::workload::{self, Workload};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of one command on a node. A slow node takes seconds to start it.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long connections may fail after a step, before it is taken back.
+/// How long connections may fail after a step before the step is rolled back.
 const MAX_FAILURE_TIME: Duration = Duration::from_secs(5);
 
-/// Targets that take connections, each with the place from which they were tried.
+/// The targets that accepted connections, each with the machine from which it was tested.
 type Reached = BTreeSet<(String, SocketAddr)>;
 
 /// The cluster that is being migrated.
 pub(super) struct Cluster<'a> {
     pub(super) connection: &'a Connection,
     pub(super) survey: &'a Survey,
-    /// The Service over the agents' pods.
+    /// The headless Service that selects the agent pods.
     pub(super) agents: ObjectKey,
     /// The nodes whose agents do not answer. Steps change them without waiting for the result.
     pub(super) absent: BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! `ferrolb migrate config`: MetalLB's old ConfigMap, and the pools of kube-vip and Cilium, as MetalLB's objects.
+//! `ferrolb migrate config`: converts MetalLB's legacy ConfigMap, and kube-vip and Cilium pools, to MetalLB custom resources.
 
 mod foreign;
 
@@ -41,7 +41,7 @@ pub(crate) struct ConfigArgs {
     path: PathBuf,
 }
 
-/// Prints the objects.
+/// Converts the input and prints the resulting custom resources as YAML.
 pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
     let path = args.path.display();
     let (batch, values) = ferrolb_source::files::once::read_with_values(&args.path)
@@ -144,7 +144,7 @@ fn object(kind: &str, name: &str, config: &LegacyConfig, spec: Value) -> Value {
     })
 }
 
-/// Only what differs from the defaults.
+/// The spec of an IPAddressPool, without fields that have their default value.
 fn spec(pool: &IpAddressPool) -> Value {
     let ranges: Vec<String> = pool.ranges.iter().map(ToString::to_string).collect();
     let mut spec = json!({"addresses": ranges});
@@ -157,7 +157,7 @@ fn spec(pool: &IpAddressPool) -> Value {
     spec
 }
 
-/// The nearest name that an object may have (RFC 1123 labels).
+/// Converts `name` to the closest valid object name (RFC 1123 labels).
 fn valid(name: &str) -> String {
     let allowed = |c: char| match c.to_ascii_lowercase() {
         c if c.is_ascii_alphanumeric() || c == '.' => c,
@@ -171,7 +171,7 @@ fn valid(name: &str) -> String {
     }
 }
 
-/// The name, with a number if another pool has it.
+/// Returns `name`, with a numeric suffix if the name is already in `used`.
 fn unused(name: &str, used: &BTreeSet<String>) -> String {
     let mut candidates = (2..).map(|n| format!("{name}-{n}"));
     match used.contains(name) {

@@ -1,4 +1,4 @@
-//! `ferrolb migrate inspect`: what a migration asks of a node. The API server runs it in the agent's pod.
+//! `ferrolb migrate inspect`: reports a node's state to a migration, which runs this command through pod exec.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use crate::problem::is_reported_as;
 use crate::steps::Mark;
 use crate::{api, check, status};
 
-/// How many connections a target must take. They may go to different endpoints.
+/// How many connections a target must accept. They may go to different endpoints.
 const CONNECTIONS_PER_TARGET: usize = 3;
 /// The timeout for all connections to one target together.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -118,7 +118,7 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
     print(&serde_json::to_vec(&found).map_err(Error::failed)?)
 }
 
-/// The targets that take connections from this machine.
+/// The targets that accept TCP connections from this machine.
 pub(super) async fn reachable(targets: &[SocketAddr]) -> BTreeSet<SocketAddr> {
     let attempts = targets.iter().map(|&target| {
         tokio::time::timeout(CONNECT_TIMEOUT, async move {

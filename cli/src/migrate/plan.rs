@@ -1,6 +1,6 @@
-//! The steps from what runs in a cluster to ferrolb, and back. Pure.
+//! Plans the migration from MetalLB and kube-proxy to ferrolb, and the rollback. Pure.
 //!
-//! A step only stops or starts something of MetalLB or kube-proxy, and ferrolb's daemons follow. Traffic is served after each single
+//! A step only stops or starts a MetalLB or kube-proxy component, and ferrolb's daemons react. Traffic is served after each single
 //! change, and a plan can begin at any of them, so an interruption needs no journal.
 
 #[cfg(test)]
@@ -39,16 +39,16 @@ pub(super) struct Change {
     pub(super) patch: Value,
 }
 
-/// What a step waits for.
+/// The condition that completes a migration step.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Goal {
     /// These workloads have as many ready pods as they want, and no others.
     Workloads(Vec<Workload>),
-    /// That side is the proxy of this node, and the other side's rules are gone.
+    /// The given side is the proxy on the named node, and the other side's rules are gone.
     Proxy(Side, String),
     /// The agent of this node has a BGP session or, for `Others`, has left BGP to these workloads.
     Session(Side, String, Vec<Workload>),
-    /// ferrolb announces all addresses, or none.
+    /// ferrolb announces all VIPs or, for `Others`, none.
     Announcements(Side),
 }
 
@@ -70,7 +70,7 @@ fn step(title: impl Into<String>, changes: Vec<Change>, goal: Goal) -> Step {
     }
 }
 
-/// The step to one side, with the step to the other side as its way back.
+/// Builds the step towards `to`, with the step in the opposite direction as its rollback.
 fn reversible(to: Side, step_to: impl Fn(Side) -> Step) -> Step {
     let from = match to {
         Side::Ferrolb => Side::Others,
@@ -272,7 +272,7 @@ fn by_node(
     steps
 }
 
-/// Lets MetalLB's speakers run on all nodes. `is_shared`: ferrolb announces beside them.
+/// Lets MetalLB's speakers run on all nodes. `is_shared`: ferrolb announces alongside them.
 fn run_speakers(sets: &[Workload], is_shared: bool) -> Vec<Change> {
     sets.iter()
         .map(|set| restore(set, SPEAKER_LABEL, is_shared))

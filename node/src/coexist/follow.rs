@@ -1,4 +1,4 @@
-//! Keeps a few objects of the API up to date.
+//! Watches the workloads and Node labels on which `--coexist` depends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use super::workload::{self, Labels, Workload};
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
 
-/// The objects, or why they have not been listed yet. After a later failure the last list stays.
+/// The watched objects, or why the initial list has not succeeded. After a later failure, the last list is kept.
 pub type Followed<T> = watch::Receiver<Result<Vec<T>, String>>;
 
-/// The workloads of a kind in a namespace, or only the one with this name.
+/// Watches the workloads of one kind in a namespace, or only the workload called `name`.
 pub fn workloads(
     client: &Client,
     kind: &'static str,

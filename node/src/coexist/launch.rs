@@ -1,4 +1,4 @@
-//! What the parts of an agent start with, besides their configuration.
+//! The role-dependent inputs with which an agent's components start, besides their configuration.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use super::role::{ProxyRole, Role};
 use crate::config::{AgentConfig, ProxyMode};
 
-/// No Service can have this class, so an agent with it leaves them all to another load balancer.
+/// A `loadBalancerClass` that no Service can have, so that the agent leaves all Services to another load balancer.
 pub(crate) const NO_CLASS: &str = "(none while MetalLB runs)";
-/// How long the agents may take to claim what MetalLB announces on their nodes.
+/// How long the agents have to claim the VIPs that MetalLB announces from their nodes.
 const INHERIT_TIME: Duration = Duration::from_secs(5);
-/// How long a speaker of MetalLB may run after its DaemonSet was stopped.
+/// How long a MetalLB speaker may keep running after its DaemonSet was stopped.
 const SPEAKER_EXIT_TIME: Duration = Duration::from_secs(5);
 
 /// The role of one start of the agent. The default is an agent without `--coexist`.
@@ -28,7 +28,7 @@ pub(crate) struct Launch {
     pub(crate) reason: Option<&'static str>,
     /// The agent reaches the API server without a ClusterIP.
     pub(crate) knows_server: bool,
-    /// Whether a speaker of MetalLB is meant to run on this node.
+    /// Whether a MetalLB speaker DaemonSet selects this node.
     pub(crate) has_speaker: Option<watch::Receiver<bool>>,
     pub(crate) inheritance: Option<Inheritance>,
     /// The agent has just become the proxy, so it removes kube-proxy's rules once it serves.
@@ -45,7 +45,7 @@ impl Launch {
             .is_none_or(|role| role.announces && !role.yields_sessions)
     }
 
-    /// The settings with which an agent does no more than its role.
+    /// Disables the settings in `args` that the agent's role does not allow.
     pub(super) fn restrict(&self, mut args: AgentConfig) -> AgentConfig {
         if self.role.is_some_and(|role| role.proxy == ProxyRole::Other) {
             args.proxy = ProxyMode::None;
@@ -61,17 +61,17 @@ impl Launch {
         args
     }
 
-    /// Whether the agent answers at the health check node ports. kube-proxy tries a taken one again only at its next pass.
+    /// Whether the agent serves health check NodePorts. kube-proxy retries a port that is in use only at its next sync.
     pub(crate) fn has_proxy_ports(&self) -> bool {
         self.role.is_none_or(|role| role.proxy == ProxyRole::Ours)
     }
 
-    /// Whether the agent may listen here. It takes kube-proxy's ports only while it is the proxy.
+    /// Whether the agent may listen on `at`. The agent binds kube-proxy's ports only while it is the proxy.
     pub(crate) fn may_open(&self, at: SocketAddr) -> bool {
         self.has_proxy_ports() || ![HEALTHZ_PORT, METRICS_PORT].contains(&at.port())
     }
 
-    /// Ends when this agent may write the objects that say what its node announces. It and MetalLB would delete each other's.
+    /// Resolves once this agent may write its node's announcement status objects. The agent and MetalLB would delete each other's.
     pub(crate) fn may_write_statuses(&self) -> impl Future<Output = ()> + use<> {
         let (announces, has_speaker) = (self.announces(), self.has_speaker.clone());
         async move {
@@ -86,7 +86,7 @@ impl Launch {
     }
 }
 
-/// Keeps addresses on the nodes from which MetalLB announces them, and so keeps their connections. At first the speaker learns only of
+/// Keeps VIPs on the nodes from which MetalLB announces them, so that connections survive. At first the speaker receives only
 /// this node's Services, or the agent that starts first would take them all.
 #[derive(Debug)]
 pub(crate) struct Inheritance {
@@ -104,7 +104,7 @@ impl Inheritance {
         }
     }
 
-    /// The addresses of this node's Services.
+    /// The VIPs in `changes` that belong to the Services that MetalLB announces from this node.
     pub(crate) fn addresses(&self, changes: &[Change]) -> Vec<IpAddr> {
         let own = changes.iter().filter_map(|change| match change {
             Change::Upsert(Object::Service(service)) if self.services.contains(&service.key) => {
@@ -115,7 +115,7 @@ impl Inheritance {
         own.flatten().collect()
     }
 
-    /// The changes for the speaker. Those of other nodes' Services are held back for [`INHERIT_TIME`].
+    /// Filters the changes for the speaker. Changes to other nodes' Services are deferred for [`INHERIT_TIME`].
     pub(crate) fn pass(&mut self, mut changes: Vec<Change>, now: Instant) -> Vec<Change> {
         if now >= *self.until.get_or_insert(now + INHERIT_TIME) {
             changes.splice(..0, std::mem::take(&mut self.deferred));

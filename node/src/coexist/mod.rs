@@ -1,7 +1,7 @@
-//! `--coexist`: ferrolb does only what MetalLB and kube-proxy do not do. Internal.
+//! `--coexist`: ferrolb stays on standby wherever MetalLB or kube-proxy is running. Internal.
 //!
-//! Their own workloads are the only record of who does what. `ferrolb migrate` changes those, and so may a person or a GitOps tool. An
-//! agent follows them, and starts its parts anew when its role changes.
+//! The MetalLB and kube-proxy workloads are the only record of the roles. `ferrolb migrate`, a person or a GitOps tool may change them. An
+//! agent watches these workloads, and restarts its components when its role changes.
 
 pub mod follow;
 pub(crate) mod launch;

@@ -1,4 +1,4 @@
-//! Gathers what an agent's role depends on.
+//! Collects the inputs to an agent's role: DaemonSets, Node labels and the other proxy's health.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use super::workload::{Labels, Program, SPEAKER_LABEL, Workload};
 use crate::config::AgentConfig;
 use crate::other_proxy::{self, Health, SILENCE_TIMEOUT};
 
-/// How often another proxy is asked while ferrolb could replace it.
+/// How often the other proxy's health is polled while ferrolb could replace that proxy.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const METALLB_METRICS_PORT: u16 = 7472;
 
@@ -51,12 +51,12 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Whether a speaker of MetalLB is meant to run on this node.
+    /// Subscribes to whether a MetalLB speaker DaemonSet selects this node.
     pub(super) fn has_speaker(&self) -> watch::Receiver<bool> {
         self.has_speaker.subscribe()
     }
 
-    /// The role that follows the `current` one, or what has not been read yet.
+    /// Computes the role that follows `current`. The error names the objects that have not been listed yet.
     pub(super) async fn role(&mut self, current: Option<Role>) -> Result<Role, String> {
         let labels = self.labels.borrow().clone()?.pop().unwrap_or_default();
         let kube_proxy = self.kube_proxy.borrow().clone()?.pop();
@@ -114,7 +114,7 @@ impl<'a> Observer<'a> {
         health
     }
 
-    /// Waits until an object has changed. Cancel safe.
+    /// Waits until the Node's labels or a watched DaemonSet change. Cancel safe.
     pub(super) async fn changed(&mut self) {
         tokio::select! {
             Ok(()) = self.labels.changed() => {}

@@ -1,4 +1,4 @@
-//! What an agent does, given what MetalLB and another proxy do. Pure.
+//! Derives an agent's role from the state of MetalLB and of another proxy. Pure.
 //!
 //! ```text
 //!            no other proxy is meant to run here, and none answers
@@ -10,7 +10,7 @@
 use super::workload::{Labels, SPEAKER_LABEL, Workload};
 use crate::other_proxy::Health;
 
-/// Who serves the traffic of Services on a node.
+/// Which proxy serves Service traffic on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProxyRole {
     Ours,
@@ -23,14 +23,14 @@ pub(crate) enum ProxyRole {
 pub(crate) struct Role {
     pub(crate) proxy: ProxyRole,
     pub(crate) announces: bool,
-    /// It announces, but leaves the BGP sessions to the speaker on its node. A router takes one session from a node.
+    /// The agent announces, but leaves BGP to the MetalLB speaker on its node. A router accepts one session per node.
     pub(crate) yields_sessions: bool,
-    /// MetalLB's speaker needs the port at which the agent is to show its metrics.
+    /// MetalLB's speaker needs the port that is configured for the agent's metrics.
     pub(crate) yields_metrics_port: bool,
 }
 
 impl Role {
-    /// Why the agent does not do all that it could, for the log and the status. `may_proxy`: it was not started with `--proxy none`.
+    /// Why the agent is fully or partly on standby, for the log and the status. `may_proxy`: the agent runs without `--proxy none`.
     pub(crate) fn reason(self, may_proxy: bool) -> Option<&'static str> {
         Some(match (self.proxy, self.announces) {
             (ProxyRole::Other, false) if may_proxy => {
@@ -53,7 +53,7 @@ impl Role {
     }
 }
 
-/// What is known about the proxies of a node.
+/// The observations that decide a node's proxy role.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Proxies {
     /// kube-proxy's DaemonSet selects the node.
@@ -77,10 +77,10 @@ pub(super) fn proxy(seen: Proxies) -> ProxyRole {
     }
 }
 
-/// Whether the agent of a node with these labels announces beside a DaemonSet of MetalLB's speakers.
+/// Whether the agent on a Node with these labels announces VIPs, given MetalLB's speaker DaemonSet.
 pub(super) fn announces(speakers: &Workload, labels: &Labels, announces_now: bool) -> bool {
-    // During a migration both answer on layer 2, so that somebody always does. All agents take part, so that hand-back keeps the
-    // connections when a speaker draws an address to its node.
+    // During a migration both answer ARP and NDP, so that there is no gap. All agents take part, so that hand-back preserves
+    // connections when a MetalLB speaker attracts a VIP to its node.
     if speakers.is_migrating() {
         return true;
     }

@@ -1,5 +1,5 @@
-//! Runs an agent in its role, and starts it anew in this process when the role changes. That is the restart which an upgrade needs anyway:
-//! the kernel goes on serving meanwhile. A container that exits would be kept waiting by its kubelet.
+//! Runs an agent, and restarts it in-process when its role changes. As in the restart for an upgrade,
+//! the kernel keeps forwarding meanwhile. Exiting the container instead would incur the kubelet's restart backoff.
 
 use std::sync::OnceLock;
 
@@ -22,10 +22,10 @@ use crate::signals::Signals;
 use crate::socket::StatusSocket;
 use crate::{identity, other_proxy, start, waiting};
 
-/// The stack of the agent's loop: that of a main thread.
+/// The stack size for the agent's loop, equal to a main thread's.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Runs a node until SIGTERM or SIGINT.
+/// Runs the node agent until SIGTERM or SIGINT.
 pub fn run_agent(args: &AgentConfig) -> Result<(), Error> {
     start::check(args)?;
     let _lock = StateLock::take(&args.state)?;
@@ -95,7 +95,7 @@ async fn supervise(args: &AgentConfig) -> Result<(), Error> {
         }
         let _ = stop.try_send(("none: the role changes", Stop::Restart));
         agent.await.map_err(Error::failed)??;
-        // The kernel must not answer for MetalLB's addresses, and kube-proxy would take them for the node's own.
+        // The kernel must not answer for MetalLB's VIPs, and kube-proxy would mistake them for node IPs.
         if (!next.announces || next.proxy != ProxyRole::Ours)
             && let Err(error) = remove_leftovers().await
         {

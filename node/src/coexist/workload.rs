@@ -8,19 +8,19 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::Value;
 
-/// The variable with which the manifests have a node inherit kube-proxy's settings.
+/// The environment variable that makes an agent inherit kube-proxy's settings.
 pub const INHERIT_VARIABLE: &str = "FERROLB_INHERIT_KUBE_PROXY_CONFIG";
-/// The variable that sets `--coexist`.
+/// The environment variable that sets `--coexist`.
 pub const COEXIST_VARIABLE: &str = "FERROLB_COEXIST";
 /// While kube-proxy is replaced node by node, it runs only on the Nodes with this label.
 pub const KUBE_PROXY_LABEL: &str = "ferrolb.io/kube-proxy";
 /// While MetalLB is replaced node by node, its speakers run only on the Nodes with this label.
 pub const SPEAKER_LABEL: &str = "ferrolb.io/metallb";
-/// The annotation of a DaemonSet whose migration has begun and not ended.
+/// The annotation that marks a DaemonSet whose migration is in progress.
 pub const MIGRATING: &str = "ferrolb.io/migrating";
 /// The kind of a workload that a kubelet starts from a file.
 pub const STATIC_POD: &str = "static Pod";
-/// MetalLB's own programs.
+/// MetalLB's controller and speaker.
 pub const METALLB: [Program; 2] = [Program::MetalLbController, Program::MetalLbSpeaker];
 
 /// Labels or annotations.
@@ -36,7 +36,7 @@ pub enum Program {
     MetalLbController,
     /// MetalLB's speaker.
     MetalLbSpeaker,
-    /// The daemon that has MetalLB's BGP sessions in its mode frr-k8s.
+    /// The daemon that runs MetalLB's BGP sessions in frr-k8s mode.
     FrrK8s,
     /// The load balancer of k3s.
     ServiceLb,
@@ -49,7 +49,7 @@ pub enum Program {
 }
 
 impl Program {
-    /// The program in a container, by its image. ferrolb's may have any name, so its pods are known by their label.
+    /// Identifies a container's program by its image. ferrolb's image may have any name, so `is_ours` comes from the pod's label.
     pub fn of(container: &Value, is_ours: bool) -> Option<Self> {
         let args = container["args"].as_array().map_or(&[][..], Vec::as_slice);
         let args: Vec<&str> = args.iter().filter_map(Value::as_str).collect();
@@ -67,7 +67,7 @@ impl Program {
             (Some(&"node"), _) if announces => Some(Self::Announcer),
             (Some(&"node"), _) => Some(Self::Node),
             (_, name) if name.starts_with("kube-proxy") => Some(Self::KubeProxy),
-            // RKE2 has all programs of Kubernetes in one image.
+            // RKE2 ships all Kubernetes binaries in one image.
             _ if command.rsplit('/').next() == Some("kube-proxy") => Some(Self::KubeProxy),
             (_, "frr-k8s") => Some(Self::FrrK8s),
             (_, "klipper-lb") => Some(Self::ServiceLb),
@@ -84,31 +84,31 @@ impl Program {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Workload {
-    /// What it runs.
+    /// The program that the workload runs.
     pub program: Program,
     /// `DaemonSet`, `Deployment` or [`STATIC_POD`].
     pub kind: &'static str,
-    /// Its namespace and name.
+    /// The workload's namespace and name.
     pub key: ObjectKey,
-    /// How many pods it should have.
+    /// The desired number of pods.
     pub wanted: u64,
-    /// How many pods it should have, or still has.
+    /// The desired or the current number of pods, whichever is larger.
     pub pods: u64,
-    /// How many are ready.
+    /// The number of ready pods.
     pub ready: u64,
-    /// How many have its present template.
+    /// The number of pods with the current template.
     pub updated: u64,
-    /// These numbers were counted after its last change.
+    /// Whether the pod counts reflect the latest spec, according to `status.observedGeneration`.
     pub is_observed: bool,
     /// The flags of the program's container.
     pub flags: Flags,
-    /// Its container has [`INHERIT_VARIABLE`].
+    /// Whether the program's container sets [`INHERIT_VARIABLE`] to `true`.
     pub inherits: bool,
-    /// Its container has [`COEXIST_VARIABLE`].
+    /// Whether the program's container sets [`COEXIST_VARIABLE`] to `true`.
     pub coexists: bool,
-    /// The images of all its containers.
+    /// The images of all containers in the pod template.
     pub images: Vec<String>,
-    /// The `nodeSelector` of its pod template.
+    /// The pod template's `nodeSelector`.
     pub node_selector: Labels,
     /// The annotations of the workload itself, not of its pods.
     pub annotations: Labels,
@@ -117,7 +117,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The `loadBalancerClass` that it serves.
+    /// The `loadBalancerClass` that the workload serves.
     pub fn class(&self) -> Option<&str> {
         self.flags.get("lb-class").filter(|class| !class.is_empty())
     }
@@ -128,7 +128,7 @@ impl Workload {
         self.wanted > 0 && selector.all(|(name, value)| labels.get(name) == Some(value))
     }
 
-    /// Whether it has the annotation [`MIGRATING`].
+    /// Whether the workload has the annotation [`MIGRATING`].
     pub fn is_migrating(&self) -> bool {
         self.annotations.contains_key(MIGRATING)
     }
@@ -140,7 +140,7 @@ impl fmt::Display for Workload {
     }
 }
 
-/// The workload in an object, if it runs one of the programs.
+/// Parses `object` as a workload. `None` if no container runs a recognised `Program`.
 pub fn read(kind: &'static str, object: &DynamicObject) -> Option<Workload> {
     let template = object
         .data
@@ -199,7 +199,7 @@ pub fn read(kind: &'static str, object: &DynamicObject) -> Option<Workload> {
 pub struct Flags(Vec<String>);
 
 impl Flags {
-    /// The names and values of its flags, as Go and clap read them. One without a value has `true`.
+    /// The flag names and values, as Go and clap parse them. A flag without a value yields `true`.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().enumerate().filter_map(|(at, word)| {
             let flag = word.strip_prefix('-')?.trim_start_matches('-');

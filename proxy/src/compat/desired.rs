@@ -15,7 +15,7 @@ use crate::report::service_status;
 use crate::snapshot::ServiceStatus;
 use crate::state::{Dirty, State};
 
-/// The plans and what they need in the kernel.
+/// The Service plans and the kernel state that implements them.
 #[derive(Debug, Clone)]
 pub struct Desired {
     plans: Plans,
@@ -23,7 +23,7 @@ pub struct Desired {
 }
 
 impl Desired {
-    /// Empty. Firewall marks come from this range.
+    /// Creates an empty state that allocates firewall marks from `marks`.
     pub fn new(marks: Range<u32>) -> Self {
         Self {
             plans: Plans::default(),
@@ -31,22 +31,22 @@ impl Desired {
         }
     }
 
-    /// Remembers the marks that a predecessor assigned. Call it before the first [`Desired::update`].
+    /// Records the firewall marks that the previous agent assigned. Call this before the first [`Desired::update`].
     pub fn adopt(&mut self, held: &Observed) {
         self.lowered.adopt(held);
     }
 
-    /// Takes in what all Services claim. After that they may be updated in portions.
+    /// Records the IPs and ports that all Services claim, so that the Services can then be updated in batches.
     pub fn claim(&mut self, state: &State) {
         self.plans.claim(state);
     }
 
-    /// Every port with an adopted mark has asked for it by now, so the remaining found marks are free.
+    /// Ends adoption and frees the adopted firewall marks that no Service port has requested.
     pub fn adopted(&mut self) {
         self.lowered.adopted();
     }
 
-    /// Recomputes what is dirty and everything that depends on it. Returns what may have changed.
+    /// Recomputes the dirty Services and their dependents. Returns the kernel objects that may have changed.
     pub fn update(
         &mut self,
         state: &State,
@@ -61,7 +61,7 @@ impl Desired {
             .take_in(update, plan, state.proxy().scheduler, held, clock)
     }
 
-    /// Uses the usual scheduler for Services that ask for one of these, which the kernel lacks. Returns what may have changed.
+    /// Sets the IPVS schedulers missing from the kernel; their Services use the default. Returns the kernel objects that may have changed.
     pub fn set_lacking(
         &mut self,
         state: &State,
@@ -83,12 +83,12 @@ impl Desired {
         self.plans.plan(state, key)
     }
 
-    /// What they need in the kernel.
+    /// The kernel state that implements the plans.
     pub fn lowered(&self) -> &Lowered {
         &self.lowered
     }
 
-    /// The status of a Service with this plan, but for whether it is in the kernel.
+    /// The status of a Service with this plan, without checking whether the Service is programmed.
     pub fn status(
         &self,
         state: &State,

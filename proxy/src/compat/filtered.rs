@@ -13,43 +13,43 @@ use crate::linux::{StrictChain, Traffic};
 use crate::losses::firewall::{Firewall, Packets};
 pub use crate::losses::firewall::{in_the_way_of, suspicion};
 
-/// What a packet filter seems to drop.
+/// The kind of traffic that a firewall appears to drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dropped {
-    /// Requests of clients.
+    /// Client requests to Service IPs.
     Requests(Family),
-    /// Requests of clients to node ports (kubernetes#97225).
+    /// Client requests to NodePorts (kubernetes#97225).
     NodePorts(Family),
-    /// Packets to endpoints, or their answers.
+    /// Packets to endpoints, or their replies.
     Answers(Family),
 }
 
-/// What was tried without success so far, with addresses of one family.
+/// Counts the failed connection attempts of one IP family, to detect a firewall that drops them.
 #[derive(Debug, Clone)]
 pub struct Filtered {
     family: Family,
     datapath: Kind,
-    /// What [`Filtered::count`] was given last.
+    /// The totals from the last call to [`Filtered::count`].
     last: Option<(Arrivals, Attempts)>,
-    /// How many requests to addresses have passed.
+    /// How many requests to Service IPs have passed the firewall.
     passed: u64,
     /// New connections that reached this node since the last one that passed the filters.
     requests: u64,
-    /// The same for node ports.
+    /// Like `requests`, for NodePorts.
     node_ports: u64,
-    /// TCP connections whose answer was lost, since the last one that was completed.
+    /// TCP connections whose reply was lost, since the last completed handshake.
     answers: u64,
     /// The chains with a policy of DROP that requests pass, and how many connections had passed when they were first seen.
     request_filters: (Vec<StrictChain>, u64),
 }
 
 impl Filtered {
-    /// Nothing was tried yet.
+    /// Creates a detector for the IPVS datapath, with no attempts counted.
     pub fn new(family: Family) -> Self {
         Self::of(Kind::Ipvs, family)
     }
 
-    /// The same for any datapath.
+    /// Creates a detector for `datapath`, with no attempts counted.
     pub fn of(datapath: Kind, family: Family) -> Self {
         Self {
             family,
@@ -63,7 +63,7 @@ impl Filtered {
         }
     }
 
-    /// The family of the addresses.
+    /// The IP family that this detector covers.
     pub fn family(&self) -> Family {
         self.family
     }
@@ -84,7 +84,7 @@ impl Filtered {
         }
     }
 
-    /// Adds what these running totals have gained since the last call. A counter that went backwards was reset, and is ignored.
+    /// Adds the increase of these running totals since the last call. A counter that went backwards was reset, and is ignored.
     pub fn count(&mut self, arrivals: Arrivals, traffic: &BTreeMap<VirtualServerId, Traffic>) {
         let mut answers = Attempts::default();
         for (id, one) in traffic.iter().filter(|(id, _)| id.family() == self.family) {
@@ -118,14 +118,14 @@ impl Filtered {
         }
     }
 
-    /// Whether something seems to be dropped, so that it is worth looking for the filters.
+    /// Whether enough requests or replies were lost to justify reading the firewall's chains.
     pub fn is_suspicious(&self) -> bool {
         Packets::Requests.are_blocked(self.requests.max(self.node_ports))
             || Packets::Replies.are_blocked(self.answers)
     }
 
-    /// Takes in the chains that there are now. Returns those that no client is known to pass: none has since they appeared, or the last
-    /// ones did not. That is no problem yet, because nobody may have tried.
+    /// Records the current DROP-policy chains. Returns the chains that no client is known to pass: none has passed since they appeared, or
+    /// the latest requests were lost. Such a chain is not yet a problem, because there may have been no clients.
     pub fn untried(&mut self, chains: &[StrictChain]) -> &[StrictChain] {
         let request_filters = self.firewall(chains).request_chains();
         let passed = self.passed;
@@ -146,7 +146,7 @@ impl Filtered {
         }
     }
 
-    /// The problems, with a rule to add for each filter. `services` has the addresses of Services, `pods` those of endpoints.
+    /// The detected drops, with a rule to add for each firewall chain. `services` covers the Service IPs, and `pods` the endpoint IPs.
     pub fn problems(
         &self,
         chains: &[StrictChain],

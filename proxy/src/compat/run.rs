@@ -14,11 +14,11 @@ use crate::report::Reporter;
 use crate::snapshot::{ServiceStatus, Snapshot};
 use crate::sync_loop::{self, ProxyError};
 
-/// Name of the dummy interface that holds the service addresses. kube-proxy uses the same name, so its addresses are adopted in
+/// Name of the dummy interface that holds the Service IPs. kube-proxy uses the same name, so its IPs are adopted in
 /// place.
 pub const INTERFACE: &str = "kube-ipvs0";
 
-/// Runs the [loop](sync_loop::run) with the IPVS datapath on this kernel. [`Reporter::new`] says what is reported.
+/// Runs the [sync loop](sync_loop::run) with the IPVS datapath on `kernel`. [`Reporter::new`] describes the output channels.
 pub async fn run<K: Kernel + Inspect>(
     kernel: K,
     config: Config,
@@ -33,7 +33,7 @@ pub async fn run<K: Kernel + Inspect>(
     sync_loop::run(datapath, config, changes, reporter, shutdown).await
 }
 
-/// How many audits it takes to compare all this: each compares everything.
+/// The number of audits needed to compare the whole kernel state: always one.
 #[doc(hidden)]
 pub fn audits_for(_held: &Observed) -> usize {
     1

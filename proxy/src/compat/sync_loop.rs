@@ -8,7 +8,7 @@ use crate::datapath::Datapath;
 use crate::report::Reporter;
 use crate::sync_loop::{self, ProxyError};
 
-/// Programs a datapath until `shutdown` or until the changes end. The first batch must be complete.
+/// Programs a datapath until `shutdown` resolves or `changes` closes. The first batch must contain all objects.
 ///
 /// After `shutdown` the current step is finished, but the proxy ends within [`sync_loop::STOP_WITHIN`] even if the kernel does not answer.
 pub async fn run(

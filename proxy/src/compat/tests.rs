@@ -1,4 +1,4 @@
-//! The deprecated names, as a program uses them that was written when they were variants.
+//! Checks that code written when the deprecated names were enum variants still works.
 #![allow(deprecated)]
 
 use crate::kernel::rule::ingress::{IngressStatement, Operand};

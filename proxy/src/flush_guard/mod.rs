@@ -1,4 +1,4 @@
-//! Keeps [the tables](rules) that protect open connections between a flush and its repair.
+//! Maintains [the tables](rules) that protect open connections between `nft flush ruleset` and its repair.
 
 use crate::linux::netlink::NetlinkSocket;
 use crate::linux::nft::Nft;
@@ -7,12 +7,12 @@ use rules::{MARKS, guard, intact, unmark_element};
 
 pub(crate) mod rules;
 
-/// After so many checks in a row that found the proxy's tables whole, hand-back has repaired its own too.
+/// After this many consecutive checks find the proxy's tables intact, hand-back has repaired its tables too.
 const MIN_CLEAN_CHECKS: u32 = 2;
-/// The guard drops for so many checks at most, because an unknown segment may also be for one of the host's own sockets.
+/// The guard drops segments for at most this many checks, because an unknown segment may also be for one of the host's own sockets.
 const MAX_CHECKS_WHILE_DROPPING: u32 = 12;
 
-/// Removes the ordinary table. The guard itself ends with its socket.
+/// Removes the table `ferrolb_intact`. The kernel removes the guard table when its netlink socket closes.
 pub(crate) async fn remove() -> Result<(), KernelError> {
     Nft::open(intact())?.delete_if_present().await
 }
@@ -25,7 +25,7 @@ pub(crate) struct FlushGuard {
 }
 
 impl FlushGuard {
-    /// Writes both tables. It fails before Linux 5.12, where no table outlasts a flush.
+    /// Creates both tables. Fails before Linux 5.12, where no table survives a flush.
     pub(crate) async fn start() -> Result<Self, KernelError> {
         let mut this = Self {
             guard: Nft::open(guard())?,
@@ -50,7 +50,7 @@ impl FlushGuard {
         self.intact.has_element(MARKS, &unmark_element()).await
     }
 
-    /// Follows each check of the proxy's tables, and lets segments pass again once those are back. Drop the guard after an error.
+    /// Stops dropping segments once the proxy's tables are restored. Call after each check of those tables; drop the guard on an error.
     pub(crate) async fn check(&mut self, are_whole: bool) -> Result<(), KernelError> {
         if self.intact.intact().await? && self.has_element().await? {
             return Ok(());
@@ -63,7 +63,7 @@ impl FlushGuard {
     }
 }
 
-/// The checks since a flush.
+/// Counts the table checks since a flush.
 #[derive(Debug, Default)]
 struct Repair {
     checks: u32,

@@ -1,7 +1,7 @@
 //! The two tables that keep `nft flush ruleset` from resetting connections. docs/design/datapaths.md has the reasons.
 //!
-//! The guard, which a flush leaves alone, marks each TCP segment that conntrack does not know. An ordinary table takes the mark off, and
-//! the guard drops what still has it. All chains have the type `nat`, so no packet of a known connection passes them.
+//! The guard table survives a flush, and marks each TCP segment that conntrack does not know. An ordinary table clears the mark, and
+//! the guard drops segments that are still marked. All chains have the type `nat`, so packets of known connections skip them.
 
 use crate::datapath::direct::rules::headers::TCP_FLAGS;
 use crate::linux::nft::build::{DROP, NEW, base, regular, rule};
@@ -20,7 +20,7 @@ const UNMARK: &str = "unmark";
 
 /// The packet priority that serves as the mark.
 const UNKNOWN: u32 = 0x00fd_0001;
-/// Before every chain that translates.
+/// The hook priority of the first chain, ahead of every DNAT chain.
 const FIRST_PRIORITY: i32 = -193;
 const TCP: u32 = 6;
 const SYN: u32 = 0x02;

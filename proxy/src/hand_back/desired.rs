@@ -1,4 +1,4 @@
-//! The elements of one family's table: whom this node asks about which address. Pure.
+//! Computes the elements of one IP family's hand-back table: which neighbours get each VIP's unknown segments. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -30,7 +30,7 @@ struct Address {
 pub(super) struct Desired {
     addresses: BTreeMap<IpAddr, Address>,
     lans: BTreeMap<InterfaceName, Slots>,
-    /// The elements that belong to no address.
+    /// The per-LAN and per-neighbour elements, which all VIPs share.
     shared: BTreeSet<Item>,
     stale: BTreeSet<IpAddr>,
     are_neighbours_stale: bool,
@@ -60,7 +60,7 @@ fn address_items(ip: IpAddr, address: &Address) -> BTreeSet<Item> {
 }
 
 impl Desired {
-    /// Goes on with the table of an earlier agent.
+    /// Recovers the slots and neighbours from the table that the previous agent left.
     pub(super) fn adopt(found: &Elements) -> (Self, Neighbours) {
         let (mut desired, mut neighbours) = (Self::default(), Neighbours::default());
         for (map, elements) in found {
@@ -121,7 +121,7 @@ impl Desired {
         ops
     }
 
-    /// Renews the slots of the stale addresses. The current owner gets a slot before the address moves, so a fail-over needs no update.
+    /// Renews the slots of the stale VIPs. The current owner gets a slot before the VIP moves, so a failover needs no update.
     fn renew_addresses(
         &mut self,
         neighbours: &Neighbours,
@@ -206,12 +206,12 @@ impl Desired {
         items
     }
 
-    /// Whether there are both an address and a neighbour. Otherwise no packet needs to pass the table.
+    /// Whether there is at least one VIP and one neighbour. Otherwise the table is not needed.
     pub(super) fn needs_table(&self) -> bool {
         !self.addresses.is_empty() && !self.shared.is_empty()
     }
 
-    /// The neighbours that are asked about these addresses.
+    /// The neighbours that get unknown segments for these VIPs, through a VIP slot or a LAN slot.
     pub(super) fn asked(&self, about: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         let addresses = about.iter().filter_map(|ip| self.addresses.get(ip));
         let all = addresses

@@ -1,4 +1,4 @@
-//! Counts the flows of outside clients in conntrack. That takes as long as the table is large, so it happens on a thread of its own.
+//! Counts external clients' flows in conntrack. A dump takes time proportional to the table's size, so it runs on its own thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,10 +13,10 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use crate::linux::KernelError;
 use crate::linux::conntrack::{Dump, Filter, Flows, Phase};
 
-/// The routes to so many clients are looked up in one count. Further ones count as outside.
+/// The maximum number of route lookups in one count. Further clients are treated as external.
 const MAX_ROUTE_LOOKUPS: usize = 4096;
 
-/// How many flows each address has. Those without any are left out.
+/// The number of flows per VIP. VIPs without flows are omitted.
 pub type Counts = Result<BTreeMap<IpAddr, usize>, KernelError>;
 
 /// Whether counting deletes the conntrack entries of connections that have ended.
@@ -27,7 +27,7 @@ pub(super) enum Ended {
     Delete,
 }
 
-/// Begins to count the flows of all protocols that clients outside this node have to these addresses.
+/// Starts counting the TCP, UDP and SCTP flows from clients outside this node to these VIPs.
 pub fn count(addresses: BTreeSet<IpAddr>, lans: Arc<Lans>) -> JoinHandle<Counts> {
     start(
         addresses,
@@ -72,7 +72,7 @@ pub(super) fn start(
     spawn_blocking(|| Handle::current().block_on(count))
 }
 
-/// Tells for one listing whether a client is outside this node.
+/// Returns a predicate for whether a client is outside this node. The predicate caches routes, so use it for one conntrack dump only.
 pub(crate) fn outside_clients(lans: &Lans) -> impl FnMut(IpAddr) -> bool {
     let mut known = BTreeMap::new();
     move |client| {
@@ -85,7 +85,7 @@ pub(crate) fn outside_clients(lans: &Lans) -> impl FnMut(IpAddr) -> bool {
     }
 }
 
-/// Whether a client is neither this node nor one of its pods, which never send through the owner of an address.
+/// Whether a client is neither this node nor one of its pods. Local clients never send through a VIP's owner.
 fn is_outside(client: IpAddr, lans: &Lans) -> bool {
     let Ok(Some(route)) = route::get(client, None) else {
         return true;

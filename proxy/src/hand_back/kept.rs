@@ -1,4 +1,4 @@
-//! The former addresses of this node at which it still has connections, and when to count them. Pure.
+//! Tracks the former VIPs on which this node still has connections, and schedules the connection counts. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use ferrolb_api::forwarding::Buckets;
 use ferrolb_api::hand_back::{Owner, Report, bucket};
 
-/// An address is given up after so many counts in a row without a connection. A list of conntrack may miss an entry, and a client may
+/// A former VIP is forgotten after this many consecutive counts without a connection. A conntrack dump may miss an entry, and a client may
 /// learn of a move late.
 const MAX_EMPTY_COUNTS: u8 = 5;
 const MIN_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_COUNT_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause after a count is at least so many times as long as the count.
+/// The pause after a connection count lasts at least this multiple of the count's duration.
 const MIN_PAUSE_FACTOR: u32 = 20;
-/// The first count waits so long after a move, until the LAN has learnt the new owner.
+/// The delay between a VIP move and the first connection count, so that the LAN learns the new owner.
 const MOVE_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
@@ -22,13 +22,13 @@ pub(super) struct Kept {
     me: String,
     all: BTreeSet<IpAddr>,
     own: BTreeSet<IpAddr>,
-    /// The addresses that have had no owner since the start.
+    /// The VIPs that have had no owner since the agent started.
     unowned: BTreeSet<IpAddr>,
-    /// The former addresses, each with its counts in a row that found nothing. Before the first count, they are all that are not own.
+    /// The former VIPs, each with its number of consecutive empty counts. Before the first count: every VIP that this node does not own.
     former: BTreeMap<IpAddr, u8>,
     /// How many connections the last count has found. `None` before the first count.
     connections: Option<usize>,
-    /// When an address last left, unless a count has begun and ended since.
+    /// When a VIP last left this node. `None` once a full count has run since.
     moved: Option<Instant>,
     began: Instant,
     earliest: Instant,
@@ -51,7 +51,7 @@ impl Kept {
         }
     }
 
-    /// Notes the owner of an address. `None`: no Service has the address any more.
+    /// Records the owner of a VIP. `None`: no Service has the VIP any more.
     pub(super) fn set_owner(&mut self, address: IpAddr, owner: Option<&Owner>, now: Instant) {
         let was_own = self.own.remove(&address);
         let Some(owner) = owner else {
@@ -88,7 +88,7 @@ impl Kept {
         &self.own
     }
 
-    /// Brings the next count forward, because the status was asked for.
+    /// Brings the next connection count forward, for a status request.
     pub(super) fn hurry(&mut self, now: Instant) {
         self.due = self.due.min(now + MOVE_DELAY);
     }
@@ -98,7 +98,7 @@ impl Kept {
         has_work.then_some(self.due.max(self.earliest))
     }
 
-    /// Returns the addresses to count, and whether that is the first count after a move or the start.
+    /// Returns the VIPs to count, and whether this is the first count after a move or after startup.
     pub(super) fn begin_count(&mut self, now: Instant) -> (BTreeSet<IpAddr>, bool) {
         self.began = now;
         self.due = now + MAX_COUNT_INTERVAL;
@@ -133,7 +133,7 @@ impl Kept {
         Report::Kept(buckets)
     }
 
-    /// How many connections still pass this node. That is known once it has counted after its last address has left.
+    /// How many connections still pass through this node. `None` until a count has run after the node's last VIP left.
     pub(super) fn connections(&self) -> Option<usize> {
         if !self.own.is_empty() || self.moved.is_some() {
             return None;

@@ -1,8 +1,8 @@
-//! Hand-back: the owner of an address sends the TCP segments that it does not know to the former owners, so a move breaks no connection.
-//! It needs nothing of a datapath, and works beside another proxy too. docs/design/hand-back.md has the design. Internal.
+//! Hand-back: a VIP's owner sends unknown TCP segments to the previous owners, so that connections survive a VIP move.
+//! Hand-back is independent of the datapath, and also works alongside another proxy. See docs/design/hand-back.md. Internal.
 //!
-//! `neighbours` knows who can be asked, and `desired` gives them their `slots`. `table` programs that for one family. `kept` says which
-//! former addresses this node reports to the others, from the counts of [`flows`]. `task` is the loop.
+//! `neighbours` tracks the usable nodes, and `desired` assigns their `slots`. `table` programs the slots for one IP family. `kept` picks
+//! the former VIPs that this node reports to the others, from the counts of [`flows`]. `task` is the event loop.
 
 mod desired;
 pub mod flows;
@@ -18,15 +18,15 @@ mod tests;
 
 pub use crate::compat::hand_back::run;
 
-/// What hand-back adds to a node's status.
+/// The hand-back part of a node's status.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Status {
     /// Other nodes can hand connections back to this one.
     pub is_on: bool,
-    /// How many connections still pass this node. `None`: it announces an address, or has not counted since.
+    /// How many connections still pass through this node. `None`: the node announces a VIP, or has not counted since its last VIP left.
     pub connections: Option<usize>,
-    /// Why some moves reset connections.
+    /// Warnings that explain why a VIP move may reset connections.
     pub notes: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ impl Default for Status {
     }
 }
 
-/// Removes the tables of an earlier agent. An agent without the right to do that has none of its own.
+/// Removes the previous agent's hand-back tables. Errors are only logged: an agent without permission has no tables of its own.
 pub async fn switch_off() {
     if let Err(error) = kernel::remove().await {
         tracing::debug!(%error, "the tables of hand-back were not removed");

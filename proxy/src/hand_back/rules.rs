@@ -1,8 +1,8 @@
 //! The static part of `ip ferrolb_hand_back` and `ip6 ferrolb_hand_back`; the family `inet` has no `dup`. docs/design/hand-back.md has the rules in
 //! words.
 //!
-//! A node asks its neighbours in turn about a segment that conntrack does not know. The TTL says how far the search is: each slot has an
-//! even one, and each `dup` takes one off. So an odd TTL is a question, and an even one is a segment that has come back.
+//! A node offers a segment that conntrack does not know to its neighbours in turn. The TTL tracks the search: each slot has an
+//! even TTL, and each `dup` decrements it. So an odd TTL marks an offered segment, and an even TTL marks a returned one.
 
 pub(crate) mod ingress;
 
@@ -22,11 +22,11 @@ use crate::linux::nft::rule::Statement::{
 use crate::linux::nft::rule::{Chain, Data, Family, HookPoint, NEXT_HOP, Rule, SetDef, Table, ct};
 
 pub(crate) const TABLE: &str = "ferrolb_hand_back";
-/// The maps from an address to a neighbour, in the order in which they are asked.
+/// The maps from a VIP to a neighbour, in search order.
 pub(crate) const ADDRESS_SLOTS: [&str; 8] = [
     "ask1", "ask2", "ask3", "ask4", "ask5", "ask6", "ask7", "ask8",
 ];
-/// The maps from an interface to a neighbour, which are asked after those.
+/// The maps from an interface to a neighbour, searched after `ADDRESS_SLOTS`.
 pub(crate) const LAN_SLOTS: [&str; 3] = ["lan1", "lan2", "lan3"];
 pub(crate) const ADDRESSES: &str = "addresses";
 pub(crate) const OWN: &str = "own";
@@ -40,7 +40,7 @@ const SEEN: &str = "seen";
 const RECENT: &str = "recent";
 const UNKNOWN: &str = "unknown";
 
-/// The elements of [`OWN`] expire after so many seconds, so a table whose agent is gone for good stops acting on what it knew.
+/// The elements of [`OWN`] expire after this many seconds, so that a table whose agent is gone stops acting on stale data.
 pub(crate) const OWN_TIMEOUT: u32 = 900;
 /// A segment is stuck if the client repeats it after this many seconds.
 const RECENT_TIMEOUT: u32 = 3;
@@ -50,7 +50,7 @@ const SEEN_TIMEOUT: u32 = 14;
 pub(crate) const PROBE_TTL: u8 = 3;
 /// The TTL of the first slot. It is high enough that a segment still reaches a pod after the last slot.
 const FIRST_TTL: u32 = 32;
-/// After conntrack (-200), and before the chains that mangle (-150) or translate.
+/// The hook priority: after conntrack (-200), and before the mangle (-150) and NAT chains.
 const PRIORITY: i32 = -190;
 /// The TCP header up to its checksum.
 const TCP_HEADER: Selector = Transport(0, 16);
@@ -62,7 +62,7 @@ const IS_TCP: Statement = Is(L4Proto, 6);
 const IS_INVALID: Statement = HasAny(CtState, ct::INVALID);
 const IS_ETHERNET: Statement = Is(InputType, ETHERNET);
 
-/// `is_loose`: conntrack takes up connections in their middle (`nf_conntrack_tcp_loose`).
+/// The hand-back table of one IP family. `is_loose`: conntrack picks up connections mid-stream (`nf_conntrack_tcp_loose`).
 pub(crate) fn table(family: Family, is_loose: bool) -> Table {
     let h = headers(family);
     Table {
@@ -90,7 +90,7 @@ fn headers(family: Family) -> &'static Headers {
     }
 }
 
-/// A set that rules fill.
+/// A dynamic set, which rules fill from the packet path.
 fn learned(name: &'static str, key: &'static [Field], comment: &'static str) -> SetDef {
     SetDef {
         learns: Some(SetDef::DEFAULT_SIZE),
@@ -199,7 +199,7 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
     regular(UNKNOWN, rules)
 }
 
-/// The chain that asks the neighbours in turn. A segment that none of them knows goes on to this node's proxy.
+/// The chain that offers a segment to the neighbours in turn. A segment that none of them knows continues to this node's proxy.
 fn search(h: &Headers, next_hop: Selector) -> Chain {
     let by_address = ADDRESS_SLOTS.map(|map| FromMap(next_hop, h.address, map));
     let by_lan = LAN_SLOTS.map(|map| FromMap(next_hop, &[InputInterface], map));

@@ -1,4 +1,4 @@
-//! The neighbours that are asked in turn about one address, or on one LAN. Pure.
+//! The ordered neighbours to which unknown segments are offered, for one VIP or one LAN. Pure.
 //!
 //! A neighbour keeps its slot. A segment may wait for seconds at a paused node, and its search must not skip one that has changed places.
 
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::hand_back::{Neighbour, Report};
 
-/// A neighbour keeps its slot for so long after the last reason for it, because its report may be late.
+/// How long a neighbour keeps a slot that no longer seems needed, because its report may be late.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Keeps the table of one family as it is desired, and sends its probes.
+//! Reconciles the hand-back table of one IP family, and sends its path probes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ pub(super) struct HandBackTable<S> {
 }
 
 impl<S: Socket> HandBackTable<S> {
-    /// Reads what an earlier agent has left, and changes nothing.
+    /// Adopts the table that the previous agent left, without changing the kernel.
     pub(super) async fn open(
         family: Family,
         nft: Nft<S>,
@@ -89,7 +89,7 @@ impl<S: Socket> HandBackTable<S> {
         self.desired.touch_all();
     }
 
-    /// Programs what has changed.
+    /// Applies pending changes to the kernel's hand-back table.
     pub(super) async fn sync(&mut self, lans: &Lans, now: Instant) {
         let devices = BTreeMap::from_iter(
             lans.interfaces
@@ -227,7 +227,7 @@ impl<S: Socket> HandBackTable<S> {
         Ok(round.returned)
     }
 
-    /// Why moves reset connections of this family, if they do.
+    /// The status warning if VIP moves may reset connections of this IP family.
     pub(super) fn note(&self) -> Option<String> {
         if let Some(error) = &self.error {
             return Some(unavailable(error));

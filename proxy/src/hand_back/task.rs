@@ -1,4 +1,4 @@
-//! The loop of hand-back: follows the speaker and the peer table, and reports to both.
+//! The hand-back event loop: watches the speaker and the peer table, and reports to both.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ type Tables = [HandBackTable<NetlinkSocket>; 2];
 /// The channels between hand-back and the rest of the agent.
 #[derive(Debug)]
 pub struct HandBackWiring {
-    /// Owners, neighbours and reports.
+    /// The channels to and from the speaker, for VIP owners, neighbours and reports.
     pub speaker: TaskEnds,
     /// The peer table.
     pub peer_feed: PeerFeed,
@@ -58,7 +58,7 @@ pub async fn run_hand_back(me: &str, timer_scale: f64, mut wiring: HandBackWirin
     }
 }
 
-/// The loop of hand-back. It can fail only while it opens the tables.
+/// Runs the hand-back event loop. Fails only during setup.
 async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result<(), KernelError> {
     let (speaker, feed) = (&mut wiring.speaker, &mut wiring.peer_feed);
     let method = kernel::method().await?;
@@ -203,7 +203,7 @@ fn alive_neighbours(view: Option<&View>) -> usize {
     })
 }
 
-/// Returns a note if the count has failed. The node then goes on reporting what it did, and tries again later.
+/// Records a connection count. If the count failed, returns a status note; the node keeps its previous report and retries later.
 fn end_count(
     kept: &mut Kept,
     ended: Result<flows::Counts, tokio::task::JoinError>,

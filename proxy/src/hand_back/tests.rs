@@ -104,7 +104,7 @@ impl Node {
         self.sync();
     }
 
-    /// Rounds in which no client sends. Returns how many probes were sent.
+    /// Runs probe rounds without client traffic. Returns how many probes were sent.
     fn probe(&mut self, rounds: u32, are_returned: bool) -> usize {
         let mut sent = 0;
         for _ in 0..rounds {
@@ -133,7 +133,7 @@ impl Node {
         self.sync();
     }
 
-    /// The differences must add up to the whole.
+    /// Applies the incremental operations, which must produce the full desired state.
     fn sync(&mut self) {
         let lan = Lan {
             name: "eth0".into(),

@@ -1,4 +1,4 @@
-//! What each Service has carried, from the counters of IPVS.
+//! Per-Service traffic metrics, summed from the counters of virtual servers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,22 +15,22 @@ use crate::inspections::Inspections;
 use crate::linux::Traffic;
 use crate::linux::ipvs::VirtualServerId;
 
-/// The most Services whose traffic is shown: each takes five lines. Of more, the first by name.
+/// The maximum number of Services with traffic metrics, at five series each. Beyond the limit, the first Services by name are exported.
 pub(super) const MAX_SERVICES_WITH_METRICS: usize = 1000;
 
 /// Traffic by Service, as of the last audit or inspection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServiceTraffic {
     counted: Arc<Mutex<Counted>>,
-    /// Each scrape asks for one, so that the next scrape has newer figures.
+    /// Each scrape requests an inspection, so that the next scrape has newer figures.
     inspections: Inspections,
 }
 
 #[derive(Debug, Default)]
 struct Counted {
-    /// The last reading.
+    /// The counters of each virtual server at the last reading.
     servers: BTreeMap<VirtualServerId, Traffic>,
-    /// These sums do not fall when a virtual server goes: Prometheus would take that for a restart, and count the rest twice.
+    /// Totals per Service. They do not drop when a virtual server is deleted: Prometheus would see a reset, and count the rest twice.
     services: BTreeMap<ObjectKey, Traffic>,
 }
 
@@ -58,7 +58,7 @@ impl ServiceTraffic {
         &self.inspections
     }
 
-    /// Takes in what each virtual server has carried, from one reading of the kernel.
+    /// Updates the per-Service totals from one reading of all virtual servers' counters.
     pub(crate) fn set<'a>(
         &self,
         all: impl Iterator<Item = (&'a ObjectKey, VirtualServerId, Traffic)>,
@@ -174,7 +174,7 @@ mod tests {
         let mut asked = words.filter(|word| word.starts_with("ferrolb_ipvs_"));
         assert_eq!(asked.clone().count(), 3);
         assert!(asked.all(|name| seen.contains(&format!("\n{name}{{"))));
-        // A Service that is gone has no lines any more.
+        // A deleted Service has no series.
         carried.set([(&dns, id(2), traffic(6))].into_iter());
         assert!(!text(&carried).contains("namespace=\"default\""));
     }

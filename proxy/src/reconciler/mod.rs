@@ -193,7 +193,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         self.meter.repair();
     }
 
-    /// An error counts as a difference, so that the resync reports its cause.
+    /// Compares the next part of the kernel with the record. An error counts as a difference, so that the resync reports its cause.
     async fn compare(&mut self) -> Comparison {
         let step = self.kernel.compare(self.record.as_mut(), &mut self.cursor);
         step.await.unwrap_or(Comparison::Differs)

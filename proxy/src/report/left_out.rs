@@ -1,4 +1,4 @@
-//! Reports the endpoints that Services leave out because their nodes are unreachable.
+//! Reports the endpoints that are excluded because their nodes are unreachable.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,10 +14,10 @@ use crate::plan::ServicePlan;
 use crate::snapshot::{UNREACHABLE_ENDPOINTS, UNREACHABLE_NODE};
 use crate::state::State;
 
-/// How many endpoints a problem names.
+/// The maximum number of endpoints listed in a problem message.
 const MAX_NAMED_ENDPOINTS: usize = 3;
 
-/// The problem of a Service that goes on using the endpoints of an unreachable node.
+/// The problem to report if a Service still uses endpoints on an unreachable node, because it has no others.
 pub(super) fn no_other_endpoint(
     state: &State,
     key: &ObjectKey,
@@ -45,7 +45,7 @@ pub(super) fn no_other_endpoint(
 #[derive(Debug, Default)]
 pub(super) struct LeftOutIndex {
     services: BTreeMap<ObjectKey, LeftOut>,
-    /// The left-out endpoints of each node, with the number of Services that have each.
+    /// The excluded endpoints on each node, with the number of Services that list each endpoint.
     nodes: BTreeMap<SmolStr, BTreeMap<IpAddr, usize>>,
 }
 

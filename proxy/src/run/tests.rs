@@ -48,7 +48,7 @@ struct Running {
 }
 
 impl Running {
-    /// The status of every Service, by what was reported so far.
+    /// The latest reported status of every Service.
     fn services(&mut self) -> &BTreeMap<String, Arc<ServiceStatus>> {
         for (key, status) in self.reported.take() {
             match status {
@@ -109,7 +109,7 @@ fn start_with(kernel: &MemoryKernel, set: impl FnOnce(&mut Config)) -> Running {
     }
 }
 
-/// Keeps the set of the programmed addresses.
+/// Accumulates the deltas of programmed IPs into a set.
 async fn collect(told: delta::Receiver<IpAddr, ()>, all: watch::Sender<Programmed>) {
     let mut set = BTreeSet::new();
     loop {
@@ -254,7 +254,7 @@ async fn a_node_is_not_well_before_all_portions_of_its_start_are_programmed() {
     });
     let mut running = start(&kernel);
     STATUS.set(running.status.clone()).unwrap();
-    // Each of them is more than half of a portion.
+    // Each Service has more than half of the real servers that one pass allows.
     let large = ["10.96.0.1", "10.96.0.2"].map(|addr| {
         let mut large = service(addr);
         large.cluster_ips.push(ip(addr));
@@ -327,7 +327,7 @@ async fn a_flush_just_before_a_stop_is_repaired() {
     let (kernel, running) = watched().await;
     let held = kernel.lock().held.clone();
     kernel.lock().flush_table();
-    // The agent does both, and the loop sees the closed channel first.
+    // The agent both signals the stop and closes the channel. The loop sees the closed channel first.
     running.stop.send(()).unwrap();
     drop(running.changes);
     running.task.await.unwrap().unwrap();
@@ -419,7 +419,7 @@ async fn timeouts_that_change_while_it_runs_are_followed_at_once() {
     assert_eq!(memory.mends, mends + 1);
 }
 
-/// Where the virtual servers for a port are.
+/// The IPs of the virtual servers on a port.
 fn at(kernel: &MemoryKernel, number: u16) -> Vec<IpAddr> {
     let kernel = kernel.lock();
     let servers = kernel.held.servers.keys();
@@ -594,7 +594,7 @@ async fn a_start_goes_on_while_the_kernel_does_not_answer() {
     kernel.lock().answered_reads = 1;
     kernel.lock().swallow = Some(|op| matches!(op, Op::AddAddress(..)));
     let mut running = start(&kernel);
-    // It is programmed after the other one, in a portion of its own.
+    // The large Service is programmed last, in a pass of its own.
     let mut large = balanced(service("large"), "198.51.100.9");
     let port = large.ports[0].clone();
     let ports =
@@ -679,7 +679,7 @@ async fn the_surroundings_are_read_at_the_start_for_audits_and_for_a_new_externa
         .unwrap();
     wait(&mut running, &["198.51.100.8", "203.0.113.5"]).await;
     assert_eq!(kernel.lock().looks, 4);
-    // Once for each audit, and not for changes that do not affect it.
+    // The surroundings are read once per audit, and not for unrelated changes.
     tokio::time::sleep(Duration::from_secs(3 * 3600)).await;
     assert_eq!(kernel.lock().looks, 7);
     running.changes.send(first()).await.unwrap();
@@ -764,7 +764,7 @@ async fn an_endpoint_that_leaves_keeps_its_time_if_the_kernel_does_not_answer() 
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     kernel.lock().swallow = None;
-    // Before the kernel is read again.
+    // Change the endpoints before the kernel is read again.
     let more = served(&web, &["a2", "b1"]);
     changes.send(batch(more)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(20)).await;

@@ -1,13 +1,13 @@
-//! A range of ClusterIPs that nobody configured. Connections to its unused addresses are refused only until something else is seen in it:
-//! otherwise a node whose LAN is there would refuse its own neighbours.
+//! The Service CIDR that is assumed when none is configured. Its unused IPs are rejected only until another use of the range is seen:
+//! otherwise a node whose LAN overlaps the range would reject traffic to its own neighbours.
 
 use ferrolb_api::ownership::{Ownership, Place};
 use ipnet::IpNet;
 
-/// Its name among the ServiceCIDRs. No object has it.
+/// The ServiceCIDR name under which the assumed range is stored. No real object has an empty name.
 const NAME: &str = "";
 
-/// The range, while it is in force.
+/// The assumed Service CIDR, or `None` if no assumption applies.
 #[derive(Debug, Clone)]
 pub(super) struct AssumedRange(Option<IpNet>);
 
@@ -21,7 +21,7 @@ impl AssumedRange {
         self.0.is_some()
     }
 
-    /// Ends the assumption if somebody else is at one of these places. Returns the range that is then given up.
+    /// Drops the assumed Service CIDR if any of `places` overlaps it. Returns the dropped range.
     pub(super) fn give_way(
         &mut self,
         mut places: impl Iterator<Item = Place>,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferrolb_api::ObjectKey;
 
-/// Each Service once, with its size.
+/// A queue of distinct Services, ordered by their number of real servers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Backlog {
     sizes: BTreeMap<ObjectKey, usize>,
@@ -20,7 +20,7 @@ impl Backlog {
         self.order.insert((size, key));
     }
 
-    /// Takes out Services up to this total size, and one that has a size in any case.
+    /// Takes the smallest Services up to a total size of `most`. The first Service of nonzero size is taken even if it is larger.
     pub(super) fn take(&mut self, most: usize) -> BTreeSet<ObjectKey> {
         let (mut sum, mut taken) = (0_usize, BTreeSet::new());
         while let Some((size, _)) = self.order.first()

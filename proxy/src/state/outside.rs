@@ -1,18 +1,18 @@
-//! The node's surroundings, as they affect external addresses.
+//! Decides from the node's network environment which externalIPs the node may serve.
 //!
-//! The rule for hosts on the networks of this node: the neighbour table decides when a Service first names an address.
+//! For IPs on this node's subnets, the neighbour table decides when a Service first lists the IP.
 //!
 //! - If a host that is not a member has the address, the address is refused. If a member has it, that member serves it alone. Both
 //!   last until no Service names the address any more, because a host that restarts must find its address free.
-//! - Members answer for the addresses of pools without having them. So such an entry says nothing, no matter when the link-layer
+//! - Members answer ARP and NDP for pool IPs that are not their own. So such an entry is ignored, no matter when the link-layer
 //!   address turns out to be a member's.
 //! - If no host has it, this node takes it. From then on the kernel does not resolve the address any more. But a host that announces
 //!   the address later renews the entry, and gets the address. That does not hold in pools, which this node may announce itself, nor
 //!   for IPv6, where any pod can make an entry.
-//! - Once a member has announced the address, the table says nothing about it any more: its entry names one member after another. The
-//!   speaker asks the LAN instead.
+//! - Once a member has announced the IP, the neighbour table is ignored for that IP: the entry names one member after another. The
+//!   speaker probes the LAN instead.
 //!
-//! By the table, an address goes from this node to a host and never back, so the decision does not flap.
+//! The neighbour table can only move an IP from this node to a host, never back, so the decision does not flap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,27 +26,27 @@ use super::pools::Pools;
 use crate::config::NODE_PORTS;
 use crate::surroundings::{Bridge, Link, Listeners, Surroundings};
 
-/// Whether a Service has a node port on which this node itself may listen.
+/// Whether a Service has a NodePort outside the default range, where a host process may be listening.
 pub(super) fn has_unusual_port(service: &Service) -> bool {
     let mut ports = service.ports.iter().filter_map(|port| port.node_port);
     service.has_node_ports() && ports.any(|port| !NODE_PORTS.contains(&port))
 }
 
-/// What was observed.
+/// The last reading of the node's sockets and interfaces, and the findings about each externalIP.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outside {
-    /// `None` before the first reading.
+    /// The host's listening sockets. `None` before the first reading.
     listeners: Option<Listeners>,
     links: BTreeMap<InterfaceName, Link>,
     bridges: BTreeMap<InterfaceName, Bridge>,
     /// Addresses that were looked up in the neighbour table, each with its entry if this node had taken it already. Such an entry
     /// may be very old.
     checked: BTreeMap<IpAddr, Option<LinkAddress>>,
-    /// Addresses that another member has, although no object says so.
+    /// IPs that belong to another member according to the neighbour table, although no object lists them.
     of_members: BTreeSet<IpAddr>,
-    /// The addresses that members announce, as last told.
+    /// The externalIPs that members announce, as last reported by the speaker.
     announced: BTreeSet<IpAddr>,
-    /// The addresses that have been among those since a Service first named them.
+    /// The externalIPs that have been in `announced` since a Service first listed them.
     once_announced: BTreeSet<IpAddr>,
     /// Whether a Service changed in a way that depends on the surroundings.
     stale: bool,
@@ -90,7 +90,7 @@ impl Outside {
         self.stale
     }
 
-    /// Takes in the interfaces and sockets of a reading. Returns whether the first, and whether the second have changed.
+    /// Stores the interfaces and sockets of a reading. Returns whether the interfaces changed, and whether the sockets changed.
     pub(super) fn update(&mut self, around: &Surroundings) -> (bool, bool) {
         let changed = (
             self.links != around.links || self.bridges != around.bridges,
@@ -123,7 +123,7 @@ impl Outside {
         self.of_members.contains(&addr)
     }
 
-    /// Decides by the neighbour table who has each external address. Returns where that has changed.
+    /// Determines the owner of each externalIP from the neighbour table. Returns the IPs whose ownership changed.
     pub(super) fn judge(
         &mut self,
         around: &Surroundings,

@@ -1,4 +1,4 @@
-//! The addresses that pools have.
+//! The proxy's view of the address pools.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use ipnet::IpNet;
 pub(super) struct Pools(ferrolb_api::pools::Pools);
 
 impl Pools {
-    /// Takes in a change. Returns where addresses were added or removed, or got another forwarding method.
+    /// Applies a pool change. Returns the ranges that were added or removed, or whose forwarding method changed.
     pub(super) fn apply(&mut self, change: &Change) -> Vec<Place> {
         let used = |all: Vec<Arc<IpAddressPool>>| {
             Vec::from_iter(
@@ -39,14 +39,14 @@ impl Pools {
         self.0.of(addr).is_some()
     }
 
-    /// The forwarding method that the pool of an address names.
+    /// The forwarding method configured on the pool that contains `addr`.
     pub(super) fn forwarding(&self, addr: IpAddr) -> Option<Forwarding> {
         self.0
             .iter()
             .find_map(|(pool, _)| pool.forwarding.filter(|_| pool.contains(addr)))
     }
 
-    /// The addresses of all pools.
+    /// The CIDRs of all pools.
     pub(super) fn nets(&self) -> impl Iterator<Item = IpNet> {
         self.0
             .iter()

@@ -1,6 +1,6 @@
 //! The node's surroundings, read from the kernel: interfaces, routes and neighbours by `ferrolb_host`, sockets over sock_diag.
 //!
-//! It changes nothing. Everything belongs to the network namespace of the thread that called [`SurroundingsReader::open`].
+//! The reader changes nothing, and uses the network namespace of the thread that called [`SurroundingsReader::open`].
 
 use std::io;
 use std::net::IpAddr;
@@ -23,20 +23,20 @@ mod sockets;
 use allowance::Allowance;
 use sockets::Sockets;
 
-/// How long a host has for its answer.
+/// How long to wait for an ARP or NDP reply.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The kernel clamps the MTU of a route to this value (`ip_metrics_convert`).
 const MAX_ROUTE_MTU: u32 = 65_520;
 
-/// The netlink channels.
+/// Reads the node's network environment over netlink.
 #[derive(Debug)]
 pub(crate) struct SurroundingsReader {
     host: Reader,
     sockets: Sockets,
     recent: Recent,
     allowance: Allowance,
-    /// Why the listening sockets could not be read, as it was logged.
+    /// The last logged error from reading the listening sockets.
     unread: Option<String>,
 }
 
@@ -51,8 +51,8 @@ impl SurroundingsReader {
         })
     }
 
-    /// Reads everything. Hosts on the networks of this node that have one of the addresses in `ask` are asked for first: the kernel
-    /// knows only those with which somebody has talked lately, and none after a start.
+    /// Reads the surroundings, after probing the on-link IPs in `ask` by ARP or NDP: the neighbour table has only
+    /// hosts with recent traffic, and is empty after a boot.
     pub(crate) async fn read(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
         let surroundings = self.read_once().await?;
         let unknown = |addr: &&IpAddr| {
@@ -117,7 +117,7 @@ impl SurroundingsReader {
         Ok(links.map(|link| link.mtu.min(MAX_ROUTE_MTU)).min())
     }
 
-    /// Everything but the sockets. What is on our dummy is ours, and not part of the surroundings.
+    /// Reads everything except the sockets. IPs on `kube-ipvs0` belong to the proxy, and are excluded.
     async fn network(&mut self) -> io::Result<Surroundings> {
         let addresses = Addresses::NotOn(LINK);
         let host = self.host.snapshot(addresses, Gateways::Followed).await?;

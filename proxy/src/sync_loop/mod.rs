@@ -1,11 +1,11 @@
-//! The loop of the proxy: changes go to the [`Planner`], plans to a [`Datapath`], and its reports to the [`Reporter`]. It decides when
-//! things happen, and knows no kernel.
+//! The proxy's sync loop: changes go to the [`Planner`], plans to a [`Datapath`], and its reports to the [`Reporter`]. The loop only
+//! schedules work, and never accesses the kernel itself.
 //!
 //! The first batch of a source is complete, so the first pass may remove what no Service needs. After that, the work for a change is
-//! proportional to what it concerns. Every [`Config::watch`] a quick check looks for a foreign flush, and every [`Config::audit`] an
-//! audit for any other foreign change. An audit also follows, with growing pauses, when the kernel has refused something.
+//! proportional to the affected Services. Every [`Config::watch`] a quick check looks for a flush, and every [`Config::audit`] an
+//! audit looks for any other external change. Audits also retry, with backoff, the operations that the kernel has refused.
 //!
-//! Only what a repair could not restore is reported as missing. Open connections outlast a flush, and a move of their address may end them.
+//! State is reported as missing only if a repair fails: open connections survive a flush, but moving their VIP may break them.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -34,10 +34,10 @@ pub use schedule::audit_period;
 pub use watchdog::Watchdog;
 
 const MAX_BATCHES_PER_PASS: usize = 256;
-/// How many changes of slices are remembered for the metrics while the kernel refuses something.
+/// How many EndpointSlice trigger times are kept for the latency metric while the kernel refuses operations.
 const MAX_TRIGGER_TIMES: usize = 10_000;
 
-/// How long a proxy takes at most to end after it was asked to stop.
+/// The maximum time that the proxy takes to shut down.
 pub const STOP_WITHIN: Duration = Duration::from_secs(2);
 
 /// Why the proxy cannot run.
@@ -51,7 +51,7 @@ pub enum ProxyError {
     Read(#[source] datapath::Error),
 }
 
-/// Programs a datapath until `shutdown` or until the changes end. The first batch must be complete.
+/// Programs a datapath until `shutdown` resolves or `changes` closes. The first batch must contain all objects.
 ///
 /// After `shutdown` the step under way is finished, but the proxy ends within [`STOP_WITHIN`] even where the kernel does not answer.
 pub(crate) async fn run_with_peers(
@@ -98,7 +98,7 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// What a pass goes over.
+/// Whether a pass is a partial or a full sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Changes,
@@ -111,19 +111,19 @@ struct SyncLoop<D> {
     datapath: D,
     reporter: Reporter,
     schedule: Schedule,
-    /// Large Services wait for the next pass.
+    /// Whether dirty Services are waiting for the next pass.
     has_backlog: bool,
     /// The datapath needs a pass even without a new plan, because removed endpoints and steering depend on the peer table too.
     have_peers_changed: bool,
     /// IPv6 was in use when the datapath was last prepared for it.
     uses_ipv6: bool,
     last_pass: Instant,
-    /// When the changes of slices that are not in the kernel yet were triggered.
+    /// The trigger times of EndpointSlice changes that are not programmed yet, in Unix milliseconds.
     trigger_times: Vec<i64>,
 }
 
 impl<D: Datapath> SyncLoop<D> {
-    /// Ends between two steps once `stop` is true.
+    /// Runs the sync loop, and returns between two steps once `stop` is true.
     async fn run(
         mut self,
         mut peers: watch::Receiver<Peers>,
@@ -158,7 +158,7 @@ impl<D: Datapath> SyncLoop<D> {
                 () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
                 Ok(()) = nodes.changed() => {
                     let nodes = nodes.borrow_and_update().clone();
-                    // News of the members comes in bursts, and must not hold back that of endpoints.
+                    // Membership updates come in bursts, and must not delay endpoint changes.
                     for batch in std::iter::from_fn(|| changes.try_recv().ok()).take(MAX_BATCHES_PER_PASS) {
                         self.take(batch);
                     }
@@ -175,7 +175,7 @@ impl<D: Datapath> SyncLoop<D> {
                 () = inspections.asked() => self.inspect().await,
                 () = sleep_until(self.schedule.next_audit()) => {
                     if self.audit_step().await == Audit::Unfinished {
-                        // The kernel answers at once, so nothing else on this thread has had a turn.
+                        // Netlink replies are immediate, so the audit step has not yielded to other tasks on this thread.
                         tokio::task::yield_now().await;
                     }
                 }
@@ -187,7 +187,7 @@ impl<D: Datapath> SyncLoop<D> {
         Ok(())
     }
 
-    /// The first pass: adopts what a predecessor left, programs the Services in portions, and removes what no Service needs.
+    /// The first pass: adopts the previous proxy's kernel state, programs the Services in batches, and removes unused state.
     async fn start(&mut self) -> Result<(), datapath::Error> {
         let began = Instant::now();
         self.tune().await;
@@ -266,7 +266,7 @@ impl<D: Datapath> SyncLoop<D> {
         self.sync().await;
     }
 
-    /// A pass over what has changed.
+    /// Runs a partial sync of the changed Services.
     async fn sync(&mut self) {
         let began = Instant::now();
         // If this pass cannot take place, an audit makes up for it.
@@ -333,7 +333,7 @@ impl<D: Datapath> SyncLoop<D> {
         has_changed
     }
 
-    /// Reads the node's surroundings. Without them, no decision that depends on them is taken.
+    /// Reads the node's network environment. On failure, the decisions that depend on the reading are deferred.
     async fn read_surroundings(&mut self) {
         let state = self.planner.state();
         let local = self.datapath.local_addresses();
@@ -351,7 +351,7 @@ impl<D: Datapath> SyncLoop<D> {
         }
     }
 
-    /// Looks for a foreign flush, and repairs it.
+    /// Detects and repairs a flush by another program.
     async fn check(&mut self) {
         let was_flushed = self.datapath.check().await;
         if was_flushed {
@@ -360,7 +360,7 @@ impl<D: Datapath> SyncLoop<D> {
         self.schedule.checked(was_flushed, Instant::now());
     }
 
-    /// A whole audit, or the rest of one.
+    /// Runs an audit to completion, resuming one that is in progress.
     async fn audit(&mut self) {
         while self.audit_step().await == Audit::Unfinished {}
     }
@@ -390,14 +390,14 @@ impl<D: Datapath> SyncLoop<D> {
         Audit::Finished
     }
 
-    /// The pass that ends the start or an audit.
+    /// Runs the full sync that ends startup or an audit.
     async fn reconcile(&mut self) -> Pass {
         let update = self.planner.take_all();
         self.has_backlog = false;
         self.datapath.reconcile(update, &self.planner).await
     }
 
-    /// Answers a request for an inspection. A recent one counts.
+    /// Serves an inspection request. Reuses the last result if requests exceed the rate limit.
     async fn inspect(&mut self) {
         if self.schedule.is_inspection_due(Instant::now()) {
             self.datapath.inspect(&self.planner).await;
@@ -417,7 +417,7 @@ impl<D: Datapath> SyncLoop<D> {
             .publish(&mut self.datapath, &self.planner, meter);
     }
 
-    /// Reports a pass, counts it, and plans the next audit.
+    /// Publishes the result of a pass, updates the metrics, and schedules the next audit.
     fn end_pass(&mut self, pass: Pass, scope: Scope, began: Instant) {
         self.publish();
         self.has_backlog |= self.planner.set_unsteered(self.datapath.unsteered());

@@ -1,4 +1,4 @@
-//! When the loop checks, audits and inspects. Pure: the time is an argument.
+//! Schedules the sync loop's checks, audits and inspections. Pure: the time is an argument.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 
-/// So many checks in a row may find a flush before they slow down. A firewall that reloads flushes several things one after another.
+/// Checks back off after this many in a row have found a flush. A firewall reload flushes several times in succession.
 const FLUSHES_BEFORE_BACKOFF: u32 = 8;
-/// How long an audit that is due gives way to changes. Then they wait for the rest of it.
+/// How long changes may postpone an audit that is due. After this delay, changes wait until the audit ends.
 const MAX_AUDIT_DELAY: Duration = Duration::from_secs(3);
 /// Between these numbers of virtual servers, the period of audits grows in proportion: from 30 s to 50 s by default. Audits are most
 /// of what a large idle proxy does, and 50 s leave time to repair a foreign change within a minute.
 const AUDIT_STRETCH_SERVERS: (u32, u32) = (6_000, 10_000);
-/// Those who ask for the status cannot keep the proxy busy.
+/// Rate-limits inspections, so that status requests cannot keep the proxy busy.
 const MIN_INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
 /// How many inspections may come early in a burst, so that a user who tries a connection and asks again sees its outcome.
 const MAX_EARLY_INSPECTIONS: u32 = 4;
 
-/// The period of audits with so many virtual servers, if it is `period` with few.
+/// Scales the base audit `period` with the number of virtual servers.
 pub fn audit_period(period: Duration, virtual_servers: usize) -> Duration {
     let (from, to) = AUDIT_STRETCH_SERVERS;
     let servers = u32::try_from(virtual_servers).unwrap_or(to);
@@ -59,7 +59,7 @@ impl Schedule {
         self.next_check
     }
 
-    /// A check has ended, with its repair if there was a flush.
+    /// Records a finished flush check, including any repair, and schedules the next check.
     pub(super) fn checked(&mut self, was_flushed: bool, now: Instant) {
         match was_flushed {
             true => _ = self.flushes.next(0),
@@ -73,22 +73,22 @@ impl Schedule {
         self.next_check = now + self.flushes.after(excess, 0).max(self.check_period);
     }
 
-    /// Whether so many checks in a row have found a flush that they slow down.
+    /// Whether enough consecutive checks have found a flush for the backoff to apply.
     pub(super) fn is_flushed_often(&self) -> bool {
         self.flushes.failures() >= FLUSHES_BEFORE_BACKOFF
     }
 
-    /// From when on an audit takes steps while there is nothing else to do.
+    /// When the next audit may start to run while the loop is idle.
     pub(super) fn next_audit(&self) -> Instant {
         self.next_audit
     }
 
-    /// From when on it comes before changes.
+    /// When the next audit starts to take priority over changes.
     pub(super) fn audit_deadline(&self) -> Instant {
         self.next_audit + MAX_AUDIT_DELAY
     }
 
-    /// An audit takes a step. Returns when it began.
+    /// Marks an audit as in progress. Returns when the audit began.
     pub(super) fn auditing(&mut self, now: Instant) -> Instant {
         *self.audit_began.get_or_insert(now)
     }
@@ -97,7 +97,7 @@ impl Schedule {
         self.virtual_servers = virtual_servers;
     }
 
-    /// An audit or the start has ended. The period counts from its beginning, but a slow one is followed by a pause too.
+    /// Schedules the next audit after an audit or startup. The period counts from the audit's start, but a pause follows a slow audit too.
     pub(super) fn audited(&mut self, is_complete: bool, now: Instant) {
         if is_complete {
             self.retries.reset();
@@ -110,13 +110,13 @@ impl Schedule {
         self.next_audit = (began + period).max(now + period / 2);
     }
 
-    /// The kernel has not done a change. That never delays an audit.
+    /// Schedules an audit to retry a change that the kernel refused. Never postpones an audit.
     pub(super) fn refused(&mut self, now: Instant) {
         let retry = now + self.next_retry();
         self.next_audit = self.next_audit.min(retry);
     }
 
-    /// The cause of a refusal may be gone, so what waits for a retry is due now.
+    /// Makes a pending retry due now, because the cause of the kernel's refusal may be gone.
     pub(super) fn retry_now(&mut self, now: Instant) {
         if self.retries.failures() > 0 {
             self.retries.reset();
@@ -129,7 +129,7 @@ impl Schedule {
         audit_period(wait, self.virtual_servers)
     }
 
-    /// Whether the last inspection is too old to answer a question.
+    /// Whether the rate limit allows another inspection.
     pub(super) fn is_inspection_due(&self, now: Instant) -> bool {
         now + MIN_INSPECTION_INTERVAL * MAX_EARLY_INSPECTIONS >= self.next_inspection
     }

@@ -1,27 +1,27 @@
-//! Tells from another thread whether the loop is stuck. The time is an argument.
+//! Detects a stuck sync loop from another thread. The time is an argument.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// A loop that has nothing to do takes a turn after this time.
+/// An idle sync loop iterates at least this often.
 pub(super) const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
-/// A loop without a turn for this long is stuck. kube-proxy waits as long: two of its sync periods.
+/// The sync loop counts as stuck after this long without an iteration. kube-proxy uses the same limit: two sync periods.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
-/// A gap between two looks counts as this much at most. If the watcher was paused or starved, so was the loop.
+/// The maximum stall time counted between two polls. If the watchdog was paused or starved, so was the sync loop.
 const MAX_COUNTED_GAP: Duration = Duration::from_secs(2);
 
-/// Watches the turns of the loop. They begin after the first pass, which may take any time.
+/// Watches the sync loop's iteration counter. Counting starts after the first pass, which has no time limit.
 #[derive(Debug, Default)]
 pub struct Watchdog {
     turns: Arc<AtomicU64>,
-    /// The number of turns at the last look, and when that was.
+    /// The iteration count and the time at the last poll.
     seen: Option<(u64, Instant)>,
     stalled_for: Duration,
 }
 
 impl Watchdog {
-    /// Watches this count of turns.
+    /// Creates a watchdog for the iteration counter `turns`.
     pub fn new(turns: Arc<AtomicU64>) -> Self {
         Self {
             turns,
@@ -29,7 +29,7 @@ impl Watchdog {
         }
     }
 
-    /// Looks whether the loop has taken a turn. Call it at least once a second.
+    /// Polls the sync loop's progress. Call this at least once a second.
     pub fn look(&mut self, now: Instant) {
         let (turns, was_stuck) = (self.turns.load(Ordering::Relaxed), self.is_stuck());
         self.stalled_for = match self.seen {
@@ -49,7 +49,7 @@ impl Watchdog {
         }
     }
 
-    /// Whether the loop was stuck at the last look.
+    /// Whether the sync loop was stuck at the last poll.
     pub fn is_stuck(&self) -> bool {
         self.stalled_for >= STUCK_AFTER
     }

@@ -3,7 +3,7 @@ use serde_json::json;
 
 use super::*;
 
-/// What a node prints: the marks of its first steps up to the one about the kernel, and a problem around them.
+/// A node's output, with the given marks for the address and kernel steps, and one related problem.
 fn printed(address: &str, kernel: &str, says: &str, origin: &str) -> Output {
     let text = json!({
         "schemaVersion": 1,

@@ -15,7 +15,7 @@ use crate::steps::{CheckStep, Mark};
 
 const TITLE: &str = "all nodes that send replies have a route to the client";
 
-/// The step of the node `own`.
+/// The step that lists the unchecked reply paths when only the node `own` was queried.
 pub(super) fn of_node(
     own: &str,
     service: &ServiceStatus,
@@ -26,7 +26,7 @@ pub(super) fn of_node(
     step(service, client, nodes)
 }
 
-/// The step of a cluster.
+/// The step that lists the reply paths that the nodes' `answers` do not cover.
 pub(super) fn of_cluster(
     answers: &[Answer],
     service: &ServiceStatus,

@@ -3,7 +3,7 @@ use super::*;
 
 const LACKS: &str = "its addresses are not in this node's kernel yet";
 
-/// `a b: says`, for these nodes.
+/// Builds answers from rows of space-separated node names, a mark and a message.
 fn answers(rows: &[(&str, Mark, &str)]) -> Vec<Answer> {
     let mut answers = Vec::new();
     for (nodes, mark, says) in rows {

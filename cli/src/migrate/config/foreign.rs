@@ -9,21 +9,21 @@ use serde_json::{Value, json};
 
 use super::{unused, valid};
 
-/// What is printed before the objects.
+/// The YAML header printed before the converted objects.
 pub(super) const HEAD: &str = "\
 ---
 # These pools are announced on layer 2, from all nodes. Settings for BGP, interfaces and nodes are not converted.
 # A fixed address must be in a pool: `ferrolb validate` checks these objects together with your Services.
 ";
 
-/// The labels that Cilium pretends every Service has.
+/// The pseudo-labels that Cilium's selectors can match on every Service.
 const NAMESPACE_LABEL: &str = "io.kubernetes.service.namespace";
 const NAME_LABEL: &str = "io.kubernetes.service.name";
 
-/// The spec of an IPAddressPool, or why there is none.
+/// The spec of an IPAddressPool, or why the pool cannot be converted.
 type Spec = Result<Value, String>;
 
-/// The pools with their advertisement, and a message for each pool that is left out.
+/// Returns the converted pools with their L2Advertisement, and an error for each skipped pool.
 pub(super) fn convert(values: &[Value]) -> (Vec<Value>, Vec<String>) {
     let (mut names, mut objects, mut errors) = (BTreeSet::new(), Vec::new(), Vec::new());
     for (old, spec) in values.iter().flat_map(pools) {
@@ -69,18 +69,18 @@ fn pools(value: &Value) -> Vec<(&str, Spec)> {
     }
 }
 
-/// The pool under a key such as `cidr-global` or `range-NAMESPACE`.
+/// Converts the kube-vip pool under a ConfigMap key such as `cidr-global` or `range-NAMESPACE`.
 fn kube_vip(key: &str, data: &Value) -> Spec {
     let skips_ends = data["skip-end-ips-in-cidr"] == "true";
     let entries = text(&data[key]).split(',');
-    // kube-vip skips the ends only in IPv4.
+    // kube-vip skips a CIDR's first and last IP only for IPv4.
     let ranges = entries.map(|entry| range(entry, skips_ends && !entry.contains(':')));
     let mut spec = json!({"addresses": ranges.collect::<Result<Vec<_>, _>>()?});
     let (form, namespace) = key.split_once('-').unwrap_or_default();
     if namespace != "global" {
         spec["serviceAllocation"] = json!({"namespaces": [namespace]});
     }
-    // kube-vip takes nothing from a range where a CIDR applies.
+    // kube-vip does not allocate from a range if a CIDR applies to the namespace.
     let has_cidr = |scope| data.get(format!("cidr-{scope}")).is_some();
     if form == "range" && (has_cidr(namespace) || has_cidr("global")) {
         spec["autoAssign"] = false.into();

@@ -15,7 +15,7 @@ fn strict(family: &'static str, table: &str, chain: &str, hook: HookPoint) -> St
     }
 }
 
-/// After each of these counts in turn: reached, passed; TCP connections, packets of endpoints.
+/// A detector after these readings, each with: requests that arrived, requests that passed, TCP connections, reply packets.
 fn after(counts: &[[u64; 4]]) -> Filtered {
     let mut filtered = Filtered::new(Family::V4);
     for [reached, passed, connections, packets_out] in counts.iter().copied() {
@@ -47,7 +47,7 @@ fn problems(filtered: &Filtered, chains: &[StrictChain]) -> Vec<String> {
 #[test]
 fn many_attempts_without_a_success_are_suspicious_until_one_succeeds() {
     for (counts, expected) in [
-        // What was counted before the start says nothing.
+        // Totals from before the first reading are ignored.
         (&[[9, 0, 9, 0]][..], false),
         (&[[0; 4], [9, 0, 4, 0]], false),
         (&[[0; 4], [9, 0, 0, 0], [10, 0, 0, 0]], true),
@@ -109,7 +109,7 @@ fn endpoints_that_do_not_answer_are_no_problem_of_a_filter_if_there_is_none() {
     let answers = after(&[[0; 4], [0, 0, 5, 0]]);
     let other = strict("ip6", "filter", "FORWARD", HookPoint::Forward);
     assert_eq!(problems(&answers, &[other]), Vec::<String>::new());
-    // A request that never arrives was dropped by something, whatever its name is.
+    // A lost request is reported even if no DROP-policy chain is known.
     let input = after(&[[0; 4], [10, 0, 0, 0]]);
     assert!(problems(&input, &[])[0].contains("nft list ruleset"));
 }

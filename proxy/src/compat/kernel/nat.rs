@@ -20,7 +20,7 @@ use crate::surroundings::Surroundings;
 pub struct LinuxNatKernel(LinuxKernel);
 
 impl LinuxNatKernel {
-    /// Opens all channels. Changes nothing. The table of `config` is not used.
+    /// Opens the netlink sockets without changing the kernel. The table in `config` is ignored.
     pub async fn new(config: LinuxConfig) -> Result<Self, KernelError> {
         LinuxKernel::open(Kind::Nftables, config).await.map(Self)
     }

@@ -19,16 +19,16 @@ const CLOSING: &str = "closing";
 const SEGMENT: &str = "segment";
 const KNOWN: &str = "known";
 
-/// After direct forwarding (100).
+/// The ingress hook priority: after direct forwarding (100).
 const PRIORITY: i32 = 110;
 /// The lifetime of a record after its first segment, in seconds.
 const FIRST_TIMEOUT: u32 = 60;
 /// Longer than TCP's default keepalive time. A record also lasts this long after a reset by the server, which the hook does not see.
 const IDLE_TIMEOUT: u32 = 3 * 3600;
-/// Short, because the record would capture a connection from the same port whose SYN another node has taken.
+/// The lifetime of a closing record, in seconds. Short, or it would capture a connection from the same port whose SYN another node took.
 const CLOSING_TIMEOUT: u32 = 10;
 
-/// The table of one family, without interfaces.
+/// The `netdev` hand-back table of one IP family, not yet attached to interfaces.
 pub(crate) fn table(family: Family) -> Table {
     let (name, next_hop) = match family {
         Family::V4 => ("ferrolb_hand_back4", FORWARD_HOP_4),

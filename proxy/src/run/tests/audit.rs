@@ -1,4 +1,4 @@
-//! What audits find.
+//! Tests that audits detect and repair changes by other programs.
 
 use prometheus_client::registry::Registry;
 
@@ -113,7 +113,7 @@ fn wide(n: u8) -> Change {
     upsert_service(&wide)
 }
 
-/// A proxy with about so many virtual servers and the usual pauses between audits and retries.
+/// A proxy with about `servers` virtual servers and the default audit and retry intervals.
 async fn large(kernel: &MemoryKernel, servers: usize, set: impl FnOnce(&mut Config)) -> Running {
     let mut running = start_with(kernel, |config| {
         (config.audit, config.watch) = (Duration::from_secs(30), Duration::from_secs(3600));

@@ -1,4 +1,4 @@
-//! Services that ask for a scheduler which the kernel lacks.
+//! Services that request an IPVS scheduler that is missing from the kernel.
 
 use ferrolb_api::problem::Problem;
 use ferrolb_api::view::Service;
@@ -13,7 +13,7 @@ fn wishing() -> Service {
     web
 }
 
-/// It with one endpoint, and the node.
+/// The first batch: `web` with one endpoint, and the Node.
 fn first_of(web: &Service) -> Batch {
     let mut changes = served(web, &["a1"]);
     changes.push(Change::Upsert(Object::Node(node("A", 0).into())));
@@ -56,7 +56,7 @@ async fn a_scheduler_that_the_kernel_lacks_leaves_the_service_the_usual_one_unti
     );
     assert_eq!(schedulers(&kernel), BTreeSet::from(["rr".to_owned()]));
     assert_eq!(running.status.borrow().problems, []);
-    // A change of its endpoints asks for the missing scheduler no more.
+    // An endpoint change does not retry the missing scheduler.
     let before = kernel.lock().log.len();
     running
         .changes
@@ -72,7 +72,7 @@ async fn a_scheduler_that_the_kernel_lacks_leaves_the_service_the_usual_one_unti
     {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // An audit tries it on the first virtual server alone.
+    // An audit retries the scheduler on the first virtual server only.
     let asked = |op: &Op| {
         matches!(op, Op::SetVirtualServer(s) if s.id == VirtualServerId::Address {
             addr: ip("198.51.100.8"), port: 80, protocol: Default::default()
@@ -80,7 +80,7 @@ async fn a_scheduler_that_the_kernel_lacks_leaves_the_service_the_usual_one_unti
     };
     let log = kernel.lock().log[before..].to_vec();
     assert_eq!(log.iter().filter(|op| asked(op)).count(), 0, "{log:?}");
-    // The module is loaded: an audit finds out.
+    // An audit detects that the scheduler's module has been loaded.
     kernel.lock().lacks.clear();
     running.without_problems().await;
     assert_eq!(schedulers(&kernel), BTreeSet::from(["lc".to_owned()]));
@@ -195,7 +195,7 @@ async fn a_scheduler_that_turns_out_to_be_lacking_is_replaced_in_all_portions_of
     let kernel = MemoryKernel::new([ip("A")]);
     kernel.lock().lacks.insert("lc".to_owned());
     let mut running = start(&kernel);
-    // Each of them is more than half of a portion.
+    // Each Service has more than half of the real servers that one pass allows.
     let addresses = ["10.96.0.1", "10.96.0.2", "10.96.0.3"];
     let ports = u16::try_from(MAX_REAL_SERVERS_PER_PASS / 6).unwrap();
     let large = addresses.map(|addr| {

@@ -1,4 +1,4 @@
-//! When the loop counts as stuck.
+//! Tests when the watchdog reports the sync loop as stuck.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,25 +1,25 @@
-//! For how many hosts the kernel is made to ask at once. Pure.
+//! Limits how many neighbours the kernel is made to resolve at once. Pure.
 //!
-//! The kernel sends these ARP requests itself, past the speaker's queue: one a second for each host, three times. So under a limit for
-//! ARP they get a small part of it, in addition.
+//! The kernel sends these ARP requests itself, bypassing the speaker's queue: three per host, a second apart. So with an ARP rate
+//! limit, they get a small fraction of that limit as an extra budget.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-/// How many hosts are asked for in one reading.
+/// The maximum number of hosts probed in one reading.
 const MAX_PROBED_HOSTS: usize = 256;
-/// For how long the kernel asks (`mcast_solicit` times `retrans_time_ms`).
+/// How long the kernel tries to resolve a neighbour (`mcast_solicit` times `retrans_time_ms`).
 const RESOLUTION_TIME: Duration = Duration::from_secs(3);
-/// One host is asked for for so many frames of the limit.
+/// The ARP rate limit divided by this number gives how many hosts may be probed at once.
 const FRAMES_PER_HOST: u32 = 5;
 
-/// What may be asked.
+/// The budget for neighbour probes.
 #[derive(Debug)]
 pub(super) struct Allowance {
     arp_limit: Option<NonZeroU32>,
-    /// Since when the kernel may be asking for each IPv4 host.
+    /// The start time of each ARP resolution that may still be running.
     asking: Vec<Instant>,
 }
 
@@ -29,7 +29,7 @@ impl Allowance {
         Self { arp_limit, asking }
     }
 
-    /// The addresses to ask for now, and those that wait for a later reading.
+    /// Splits `all` into the IPs to probe now and the IPs that wait for a later reading.
     pub(super) fn split(
         &mut self,
         all: impl Iterator<Item = IpAddr>,

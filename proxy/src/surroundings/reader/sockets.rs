@@ -14,12 +14,12 @@ use crate::linux::netlink::{Channel, NetlinkSocket};
 use crate::linux::sysctl::NET;
 use crate::surroundings::Listeners;
 
-/// The netlink channel, opened on first use.
+/// The sock_diag netlink socket, opened on first use.
 #[derive(Debug, Default)]
 pub(super) struct Sockets(Option<Channel<NetlinkSocket>>);
 
 impl Sockets {
-    /// All sockets that accept traffic to a port.
+    /// Lists the listening TCP and SCTP sockets, and the unconnected UDP sockets.
     pub(super) async fn read(&mut self) -> Result<Listeners, KernelError> {
         let channel = match &mut self.0 {
             Some(channel) => channel,
@@ -48,8 +48,8 @@ impl Sockets {
     }
 }
 
-/// `net.ipv4.ip_local_port_range`, which counts for IPv6 too. If it cannot be read: all ports that Linux may choose by default, and
-/// those above.
+/// The ephemeral port range, `net.ipv4.ip_local_port_range`, which applies to IPv6 too. If the sysctl is unreadable: Linux's default
+/// range and all higher ports.
 fn sources() -> RangeInclusive<u16> {
     let text = std::fs::read_to_string(Path::new(NET).join("ipv4/ip_local_port_range"));
     let range = |text: &str| {
@@ -77,7 +77,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_kernel_names_the_sockets_of_this_process() {
-        // Not one of the ports from which this machine connects.
+        // Stay below the ephemeral port range.
         let mut ports = 20_000..30_000;
         let tcp = ports.find_map(|port| std::net::TcpListener::bind(("127.0.0.1", port)).ok());
         let udp = ports.find_map(|port| std::net::UdpSocket::bind(("127.0.0.1", port)).ok());
