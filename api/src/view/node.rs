@@ -29,11 +29,32 @@ pub struct Node {
     /// `metadata.deletionTimestamp` is set, or the node carries the taint `ToBeDeletedByClusterAutoscaler` or
     /// `node.kubernetes.io/out-of-service`.
     pub leaving: bool,
-    /// Whether the node is drained (the annotation `ferrolb.io/drain` is "true"; `labels` then has the key `drain`) or only cordoned
+    /// Whether the node is drained (the annotation `ferrolb.io/drain` is "true") or only cordoned
     /// (`spec.unschedulable`). A drain moves all VIPs that other nodes can take; a cordon moves only layer 2 VIPs whose sessions survive.
     pub draining: bool,
     /// The annotation `ferrolb.io/rebalance`: VIPs are rebalanced across all nodes until this Unix time in seconds.
     pub rebalance_until: Option<i64>,
     /// Label `topology.kubernetes.io/zone`.
     pub zone: Option<String>,
+}
+
+/// The key in [`Node::labels`] that marks a drain, because the released type cannot get another field. No valid label has this key.
+const DRAINED: &str = "annotation:ferrolb.io/drain";
+
+impl Node {
+    /// Records the annotation `ferrolb.io/drain`. Internal.
+    #[doc(hidden)]
+    pub fn set_drained(&mut self) {
+        self.draining = true;
+        let labels = self.labels.iter().chain([(DRAINED, "true")]);
+        self.labels = labels
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect();
+    }
+
+    /// Whether the node is drained by its annotation, and not only cordoned. Internal.
+    #[doc(hidden)]
+    pub fn is_drained(&self) -> bool {
+        self.labels.get(DRAINED).is_some()
+    }
 }

@@ -58,14 +58,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
     notes.extend(unknown_own(&annotations, &[DRAIN, REBALANCE]));
     let drained = truth(&annotations, DRAIN, false, "so it does not drain the node");
     let drained = notes.or(drained, false);
-    let mut labels = metadata.labels();
-    if drained {
-        // `Node::draining` does not tell a drain from a cordon, and the type is public, so the annotation is kept among the labels.
-        let all = labels.iter().chain([(DRAIN, "true")]);
-        labels = all
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect();
-    }
+    let labels = metadata.labels();
     let keys = labels.iter().map(|(key, _)| key);
     notes.extend(misspelt::names("metadata.labels", keys, &[EXCLUDE, ZONE]));
     let spec = raw.spec.unwrap_or_default();
@@ -80,7 +73,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
     let mut node = Node {
         name: key.name().to_owned(),
         uid: metadata.uid(),
-        draining: spec.unschedulable == Some(true) || drained,
+        draining: spec.unschedulable == Some(true),
         rebalance_until: notes.or_default(rebalance_until(&annotations)),
         excluded: labels.get(EXCLUDE).is_some(),
         zone: labels
@@ -93,6 +86,9 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
         leaving: metadata.is_deleted() || keys().any(|key| LEAVING.contains(&key)),
         ..Node::default()
     };
+    if drained {
+        node.set_drained();
+    }
     for (i, entry) in status.addresses.unwrap_or_default().iter().enumerate() {
         // Agents are reached at their InternalIP, so an invalid one keeps the Node's previous version. An invalid
         // ExternalIP is only a warning.

@@ -35,7 +35,7 @@ pub struct Timers {
     pub hold: Duration,
     /// How long others hold the VIPs of an agent whose port closed without a goodbye.
     pub crash_hold: Duration,
-    /// For this long after a member came back from the dead, notices of its death are ignored.
+    /// For this long after a member came back from the dead, the death notices that it sends are ignored.
     pub rumour: Duration,
     /// A node at which nothing arrives for this long cannot receive. Shorter than the declaration, so that it declares nobody dead.
     pub receive_failure: Duration,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use ferrolb_api::annotations::DRAIN;
 use ferrolb_api::view::Node;
 
 use super::config::{Orders, Stop};
@@ -19,13 +18,9 @@ pub(super) struct Maintenance {
     handing_over: bool,
 }
 
-fn is_annotated(node: &Node) -> bool {
-    node.labels.get(DRAIN).is_some()
-}
-
 /// Whether a Node is cordoned without the order to drain it.
 pub(super) fn is_cordoned(node: &Node) -> bool {
-    node.draining && !is_annotated(node)
+    node.draining && !node.is_drained()
 }
 
 impl Maintenance {
@@ -46,7 +41,7 @@ impl Maintenance {
     /// The event that begins or ends a drain, if the machine needs one.
     pub(super) fn drain(&self, node: Option<&Node>, machine: &Machine) -> Option<Event> {
         let asked = self.orders.drained || self.orders.unserved;
-        let draining = asked || node.is_some_and(is_annotated);
+        let draining = asked || node.is_some_and(Node::is_drained);
         if draining == machine.is_draining() || self.handing_over {
             return None;
         }

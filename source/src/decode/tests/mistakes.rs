@@ -396,12 +396,13 @@ fn an_annotation_of_ferrolb_that_a_kind_does_not_have_or_that_cannot_be_read_is_
     }
     for (value, expected) in [("true", true), ("false", false), ("", false)] {
         let text = format!(
-            "apiVersion: v1\nkind: Node\nmetadata: {{name: x, annotations: {{ferrolb.io/drain: '{value}'}}}}\n"
+            "apiVersion: v1\nkind: Node\nmetadata: {{name: x, labels: {{drain: 'true'}}, annotations: {{ferrolb.io/drain: '{value}'}}}}\n"
         );
         let Object::Node(node) = good(&text, &[]) else {
             panic!("a Node");
         };
         assert_eq!(node.draining, expected, "{value}");
+        assert_eq!(node.is_drained(), expected, "{value}");
     }
 }
 
