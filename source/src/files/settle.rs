@@ -339,7 +339,6 @@ fn upsert(delivered: &mut Option<Delivered>, found: &Manifest) -> Option<Change>
     }
     let mut object = std::borrow::Cow::Borrowed(&found.object);
     if let Object::LegacyConfig(config) = object.as_ref()
-        && !config.broken.is_empty()
         && let Some(Object::LegacyConfig(earlier)) = delivered.as_ref().map(|d| &d.object)
     {
         let mut config = Arc::clone(config);

@@ -179,6 +179,25 @@ fn a_broken_object_keeps_its_last_good_state() {
 }
 
 #[test]
+fn a_typo_in_a_peer_of_metallbs_config_map_keeps_the_last_good_peers() {
+    let (mut settle, t) = settling();
+    let mut peers = |address: &str| {
+        let text = format!(
+            "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: config, namespace: metallb-system}}\n\
+             data: {{config: 'peers: [{{peer-address: {address}, peer-asn: 64501, my-asn: 64500}}]'}}\n"
+        );
+        let batch = settle.step(scan(&[("a.yaml", text)]), t.after(0.0));
+        match &batch.unwrap().changes[..] {
+            [Change::Upsert(Object::LegacyConfig(config))] => config.peering.clone(),
+            other => panic!("{other:?}"),
+        }
+    };
+    let good = peers("192.0.2.1");
+    assert!(!good.is_empty());
+    assert_eq!(peers("192.0.2."), good);
+}
+
+#[test]
 fn a_misspelt_namespace_or_selector_costs_a_running_service_nothing() {
     let good = "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: shop}\nspec: {selector: {app: web}, ports: [{port: 80}]}\n";
     for (field, typo) in [("namespace:", "namespac:"), ("selector:", "selectors:")] {
