@@ -67,8 +67,19 @@ impl Addresses {
     }
 
     /// Records a member's acknowledgement of a grant, or its vote.
-    pub(super) fn acknowledged(&mut self, view: &mut View, by: &NodeName, seq: u64) {
-        self.grants.acknowledged(by, seq);
+    pub(super) fn acknowledged(
+        &mut self,
+        view: &mut View,
+        out: &mut Outbox,
+        by: &NodeName,
+        seq: u64,
+    ) {
+        for claim in self.grants.acknowledged(by, seq) {
+            // The successor's own report of the claim is sent only once, and may be lost.
+            if view.holds(&claim) && view.members().get(by).is_some_and(Member::candidate) {
+                self.withdraw(view, out, claim.addr);
+            }
+        }
         self.votes.acknowledged(view, by, seq);
     }
 

@@ -66,10 +66,10 @@ impl Grants {
         }
     }
 
-    pub(super) fn acknowledged(&mut self, by: &NodeName, seq: u64) {
-        if self.0.get(&seq).is_some_and(|grant| grant.to == *by) {
-            self.0.remove(&seq);
-        }
+    /// Ends the grant that a member has acknowledged, and returns its claims.
+    pub(super) fn acknowledged(&mut self, by: &NodeName, seq: u64) -> Vec<ClaimEntry> {
+        let grants = self.0.extract_if(seq..=seq, |_, grant| grant.to == *by);
+        grants.flat_map(|(_, grant)| grant.claims).collect()
     }
 
     pub(super) fn due(&self) -> Option<Duration> {

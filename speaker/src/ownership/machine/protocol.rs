@@ -372,7 +372,7 @@ impl Machine {
                 detector::helper_answered(view, from, &member, heard);
             }
             Message::Ack { seq } => {
-                self.addresses.acknowledged(view, from, seq);
+                self.addresses.acknowledged(view, out, from, seq);
                 self.local_health.acknowledged(view, from, seq);
             }
             Message::Opaque(_) | Message::LinkStates(_) => {}
