@@ -87,7 +87,9 @@ impl Loans {
             let is_drained = rank(&loan.lender).is_drained() && !rank(&owner.node).is_drained();
             // A lender that has rejoined in time may need a moment more to become eligible.
             let end = loan.since + timers.down() + timers.silence * u32::from(lender.live());
-            if is_drained || now >= end {
+            // A death after a planned move was not its cause.
+            let has_died_since = loan.fit_checks.is_none() && !lender.live() && !owner.provisional;
+            if is_drained || has_died_since || now >= end {
                 return false;
             }
             let is_fit = lender.candidate()
