@@ -49,8 +49,8 @@ pub(crate) enum Reach {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Probe {
     pub(super) node_ip: IpAddr,
-    pings_node: bool,
-    pod: Option<IpAddr>,
+    pub(super) pings_node: bool,
+    pub(super) pod: Option<IpAddr>,
     /// The agent is pinged over UDP too, in case a firewall drops ICMP.
     pub(super) pings_agent: bool,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_speaker::ownership::machine::Leaper;
+use ferrolb_speaker::ownership::machine::{Event, Leaper};
 use ferrolb_speaker::ownership::message::{
     Asks, ClaimEntry, Heartbeat, MemberEntry, Message, State, Status,
 };
@@ -206,6 +206,7 @@ fn flap(n: usize, base: u64) {
         sim.partition(&groups);
         if own_interface {
             // Its own interface goes down, so it sees that it can announce nothing.
+            sim.event(node, Event::Plugged(false));
             sim.set_eligible(node, Default::default());
         }
         // With five nodes, not all watch all: until the first one is declared dead, the node does not know that it is alone.
@@ -213,6 +214,7 @@ fn flap(n: usize, base: u64) {
         let down = least + sim.rng.up_to(ms(4000));
         sim.run(down);
         if own_interface {
+            sim.event(node, Event::Plugged(true));
             sim.set_eligible(node, all);
             let soon = sim.rng.up_to(ms(150));
             sim.run(soon);

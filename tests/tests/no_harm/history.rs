@@ -9,7 +9,7 @@ use crate::objects::Vip;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hypervisor {
-    NoFilter,
+    Transparent,
     /// Drops packets that its conntrack considers invalid, as the Proxmox firewall does.
     StateFilter,
     /// Lets a node send only from its own IP, its pod CIDR and the VIPs, as OpenStack port security does.
@@ -139,7 +139,7 @@ impl History {
     pub(crate) fn new(seed: u64) -> Self {
         let turn = (seed / 3) as usize;
         let hypervisors = [
-            Hypervisor::NoFilter,
+            Hypervisor::Transparent,
             Hypervisor::StateFilter,
             Hypervisor::SourceFilter,
         ];
@@ -196,7 +196,7 @@ mod tests {
                     assert!(covers(&rotates_in), "{first}: {fault:?}");
                 }
                 for hypervisor in [
-                    Hypervisor::NoFilter,
+                    Hypervisor::Transparent,
                     Hypervisor::StateFilter,
                     Hypervisor::SourceFilter,
                 ] {

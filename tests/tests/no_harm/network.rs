@@ -120,7 +120,7 @@ impl Network {
 fn add_hypervisor(site: &Site, hypervisor: Hypervisor) {
     let switch = site.lan.netns();
     match hypervisor {
-        Hypervisor::NoFilter => {}
+        Hypervisor::Transparent => {}
         Hypervisor::StateFilter => {
             switch
                 .sysctl("net/bridge/bridge-nf-call-iptables", "1")

@@ -83,8 +83,6 @@ fn load_balancer(name: &str, address: [u8; 4]) -> ferrolb_api::change::Change {
 #[test]
 fn a_long_list_is_taken_in_by_parts_and_nothing_is_decided_from_a_part() {
     let mut node = node();
-    // The peer table has wake-ups of its own.
-    node.prober = None;
     let list = (0..3 * MAX_CHANGES_PER_STEP as u32).map(|n| {
         let [_, _, high, low] = n.to_be_bytes();
         load_balancer(&format!("svc-{n}"), [172, 17, high, low])
@@ -106,8 +104,12 @@ fn a_long_list_is_taken_in_by_parts_and_nothing_is_decided_from_a_part() {
             node.layer2.responder().decided().count(),
             part * MAX_DECISIONS_PER_STEP
         );
-        assert_eq!(node.next_wakeup() == Duration::ZERO, part < 3);
+        assert_eq!(node.has_undecided(), part < 3);
+        assert_eq!(node.next_wakeup(), Duration::ZERO);
     }
+    // One more step publishes the node's first member report.
+    node.decide();
+    assert_ne!(node.next_wakeup(), Duration::ZERO);
     let gone = ferrolb_api::change::Change::Remove(
         ferrolb_api::object::Kind::Service,
         ferrolb_api::ObjectKey::new("default", format!("svc-{last}")),
