@@ -143,6 +143,12 @@ impl Desired {
         for ip in std::mem::take(&mut self.stale) {
             let address = self.addresses.entry(ip).or_default();
             let before = address_items(ip, address);
+            // A VIP that only BGP announces has no owner. Neighbours do not list it, so they would reset its segments instead of
+            // returning them.
+            if address.owner.is_none() && before.is_empty() {
+                self.addresses.remove(&ip);
+                continue;
+            }
             let owner = address
                 .owner
                 .as_deref()

@@ -173,6 +173,18 @@ impl Node {
 }
 
 #[test]
+fn a_vip_that_only_bgp_announces_is_never_handed_back() {
+    let mut node = Node::settled();
+    node.hear(1, report(true), true);
+    node.desired.set_owner(ADDRESS, None);
+    node.sync();
+    assert!(!node.desired.needs_table());
+    node.move_to(2);
+    let slots = ADDRESS_SLOTS.iter().flat_map(|map| &node.kernel[map]);
+    assert_eq!(slots.count(), 2);
+}
+
+#[test]
 fn an_owner_is_asked_from_before_the_move_until_its_report_ends() {
     let mut node = Node::new();
     node.move_to(1);
