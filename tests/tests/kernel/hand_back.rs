@@ -431,6 +431,21 @@ fn nodes_without_dup_hand_back_with_fwd_and_repair_and_remove_their_tables() {
 }
 
 #[test]
+fn an_owner_without_dup_keeps_its_connection_records_during_a_link_flap() {
+    needs!("an_owner_without_dup_keeps_its_connection_records_during_a_link_flap");
+    let mut site = site(&[0, 0, 1]);
+    hide(site.nodes[0].netns(), &[Module::DupIp]);
+    start(&mut site);
+    let mut flows = open(&site.client.netns);
+    site.nodes[1].set_drained(&site.setup, false).unwrap();
+    site.lan.unplug(&site.nodes[0].host);
+    expect_announced_by(&site, 1);
+    site.nodes[0].set_drained(&site.setup, true).unwrap();
+    site.lan.replug(&site.nodes[0].host);
+    assert_kept(&mut flows);
+}
+
+#[test]
 fn check_status_and_drain_warn_of_a_kernel_without_dup_and_fwd() {
     needs!("check_status_and_drain_warn_of_a_kernel_without_dup_and_fwd");
     const WARNING: &str = "hand-back is unavailable";
