@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ferrolb_speaker::ownership::machine::{Event, Leaper};
+use ferrolb_speaker::internal::Event;
+use ferrolb_speaker::ownership::machine::Leaper;
 use ferrolb_speaker::ownership::message::{
     Asks, ClaimEntry, Heartbeat, MemberEntry, Message, State, Status,
 };
