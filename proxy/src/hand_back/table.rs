@@ -96,7 +96,7 @@ impl<S: Socket> HandBackTable<S> {
                 .iter()
                 .map(|lan| (lan.index, lan.name.clone())),
         );
-        if devices != self.devices && !devices.is_empty() {
+        if devices != self.devices {
             self.table
                 .kernel()
                 .set_devices(&devices.values().cloned().collect());
@@ -104,9 +104,7 @@ impl<S: Socket> HandBackTable<S> {
             self.next_write = now;
         }
         let ops = self.desired.renew(&self.neighbours, lans, now);
-        // A `netdev` table records this node's connections, which must survive a link flap that hides all neighbours.
-        let has_records = self.was_needed && self.table.kernel().is_netdev();
-        let is_needed = self.desired.needs_table() || has_records;
+        let is_needed = self.desired.needs_table();
         if is_needed == self.was_needed && now < self.next_write {
             if !self.is_in_force() {
                 return;

@@ -84,10 +84,6 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    pub(crate) fn is_netdev(&self) -> bool {
-        self.table.is_netdev()
-    }
-
     /// Names the interfaces of the base chains, for the next [`Nft::prepare`]. Only a `netdev` table has any.
     pub(crate) fn set_devices(&mut self, devices: &BTreeSet<String>) {
         if !self.table.is_netdev() {
