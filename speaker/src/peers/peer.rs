@@ -216,7 +216,7 @@ impl Row {
         self.node = Liveness::new(self.node.state().min(PeerState::Suspect), now);
     }
 
-    fn agent_runs(&self) -> bool {
+    pub(super) fn agent_runs(&self) -> bool {
         matches!(self.member.agent, Agent::Settled | Agent::Starting)
     }
 

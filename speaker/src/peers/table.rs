@@ -1,9 +1,10 @@
 //! The rows of all members, and the evidence that concerns more than one row. Pure: the time and the sender of probes are arguments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ferrolb_api::hand_back;
 use ferrolb_api::internal::{PathProbe, Peer, PeerState, Peers};
 
 use super::Verdicts;
@@ -258,9 +259,16 @@ impl PeerTable {
         rows.any(|(name, row)| *name != self.me && row.pods().is_reached())
     }
 
-    /// Whether hand-back's probes have been returned, and are blocked by no peer.
-    pub(crate) fn can_hand_back(&self) -> bool {
-        !self.paths.is_empty() && self.paths.values().all(|is_open| *is_open)
+    /// Whether TCP connections survive a move to any peer: every running agent takes part in hand-back, and none blocks its probes.
+    pub(crate) fn can_hand_back(&self, view: &hand_back::View) -> bool {
+        let takes_part = BTreeSet::from_iter(view.neighbours.values().map(|n| &*n.member));
+        let mut peers = self
+            .rows
+            .iter()
+            .filter(|(name, row)| **name != self.me && row.agent_runs());
+        peers.all(|(name, _)| takes_part.contains(name.as_str()))
+            && !self.paths.is_empty()
+            && self.paths.values().all(|is_open| *is_open)
     }
 
     pub(super) fn doubts_pods(&self) -> bool {

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+use ferrolb_api::hand_back::View;
 use ferrolb_api::internal::PathProbe;
 use ferrolb_api::internal::PeerState::{self, Down, Suspect, Up};
 
@@ -371,4 +372,17 @@ fn failed_pods_stay_excluded_while_their_agent_is_away() {
     cluster.set_agent(1, Agent::Dead);
     cluster.loses = |_, to, target| to == 1 && target != Target::Kernel;
     cluster.stays(Down, 8000);
+}
+
+#[test]
+fn a_move_is_safe_only_if_every_running_agent_hands_back() {
+    let (mut cluster, mut view) = (Cluster::new(3, NOTHING), View::default());
+    let neighbour = view.neighbours.entry([192, 0, 2, 1].into()).or_default();
+    neighbour.member = "1".into();
+    cluster.tables[0].record(Input::Path(PathProbe::Returned("1".into())), cluster.now);
+    assert!(!cluster.tables[0].can_hand_back(&view));
+    cluster.set_agent(2, Agent::Dead);
+    assert!(cluster.tables[0].can_hand_back(&view));
+    cluster.tables[0].record(Input::Path(PathProbe::Blocked("1".into())), cluster.now);
+    assert!(!cluster.tables[0].can_hand_back(&view));
 }

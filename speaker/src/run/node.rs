@@ -188,9 +188,10 @@ impl Node {
         }
         if !self.intake.is_busy() {
             let peers = self.prober.as_ref().map(Prober::table);
+            let hand_back = self.layer2.hand_back_view().map(AsRef::as_ref);
             is_news |= self
                 .reports
-                .set_conditions(&self.state, self.has_carrier, peers);
+                .set_conditions(&self.state, self.has_carrier, peers, hand_back);
         }
         if is_news {
             self.stale.eligibility.add_all();

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_api::forwarding::Buckets;
-use ferrolb_api::hand_back::bucket;
+use ferrolb_api::hand_back::{View, bucket};
 use ferrolb_api::hash::fnv1a;
 
 use super::maintenance::is_cordoned;
@@ -101,9 +101,12 @@ impl MemberReports {
         state: &State,
         has_carrier: bool,
         peers: Option<&PeerTable>,
+        hand_back: Option<&View>,
     ) -> bool {
         let cordon = state.own_node().is_some_and(is_cordoned).then(|| Cordon {
-            can_hand_back: peers.is_some_and(PeerTable::can_hand_back),
+            can_hand_back: peers
+                .zip(hand_back)
+                .is_some_and(|(peers, view)| peers.can_hand_back(view)),
         });
         if cordon != self.own.cordon {
             tracing::info!(
