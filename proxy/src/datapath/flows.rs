@@ -3,7 +3,7 @@
 //!
 //! Flows that began before their Service existed are deleted too, because they lead to no endpoint.
 //!
-//! A Suspect endpoint keeps the flows that it has answered, except those of DNS.
+//! A Suspect endpoint keeps its UDP flows, except DNS. An unanswered flow stays too, because it may be a one-way stream.
 //!
 //! An unanswered TCP connection attempt has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise a client
 //! that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
@@ -20,7 +20,7 @@ use ferrolb_api::{Family, ObjectKey};
 use super::kernel::Kernel;
 use crate::config::Kind;
 use crate::linux::conntrack::{Worker, lock};
-use crate::plan::{Backend, FrontKey, Planned, ServicePlan};
+use crate::plan::{FrontKey, Planned, ServicePlan};
 use crate::state::FailedEndpoints;
 
 mod search;
@@ -44,9 +44,7 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
         for targets in &port.targets {
             let backends = plan.backends.get(targets.set).into_iter().flatten();
             let serving = backends.filter(|backend| backend.keeps_flows_of(port));
-            let addr = |backend: &Backend| targets.numbers.resolve(backend.addr);
-            let endpoints = Arc::new(serving.clone().map(addr).collect());
-            let suspects = Arc::new(serving.filter(|b| b.is_avoided()).map(addr).collect());
+            let endpoints = Arc::new(serving.map(|b| targets.numbers.resolve(b.addr)).collect());
             let fronts = port
                 .served()
                 .filter(|(front, _)| Family::of(front.addr) == targets.family);
@@ -54,11 +52,7 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
                 let (endpoints, sources) = (Arc::clone(&endpoints), served.sources.clone());
                 (
                     (front.addr, front.port, port.protocol),
-                    Allowed {
-                        endpoints,
-                        suspects: Arc::clone(&suspects),
-                        sources,
-                    },
+                    Allowed { endpoints, sources },
                 )
             }));
         }

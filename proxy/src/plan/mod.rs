@@ -194,7 +194,7 @@ impl Backend {
     }
 
     /// Whether the failure of its node keeps all new connections away from the endpoint.
-    pub(crate) fn is_avoided(&self) -> bool {
+    fn is_avoided(&self) -> bool {
         self.left_out && !self.cluster.is_affinity_only()
     }
 

@@ -23,8 +23,6 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_micros(50);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Allowed {
     pub(super) endpoints: Arc<BTreeSet<SocketAddr>>,
-    /// The Suspect ones among `endpoints`.
-    pub(super) suspects: Arc<BTreeSet<SocketAddr>>,
     /// The source ranges of the Service. `None` allows all clients.
     pub(super) sources: Option<Arc<[IpNet]>>,
 }
@@ -33,11 +31,7 @@ impl Allowed {
     fn has(&self, flow: &Flow) -> bool {
         let has_client =
             |ranges: &Arc<[IpNet]>| ranges.iter().any(|range| range.contains(&flow.client.ip()));
-        // IPVS would send the next datagram to the same endpoint, whatever conntrack has.
-        let may_move = flow.is_dnat && !flow.is_answered && self.suspects.contains(&flow.endpoint);
-        !may_move
-            && self.endpoints.contains(&flow.endpoint)
-            && self.sources.as_ref().is_none_or(has_client)
+        self.endpoints.contains(&flow.endpoint) && self.sources.as_ref().is_none_or(has_client)
     }
 }
 
