@@ -229,6 +229,13 @@ impl Layer2 {
         self.responder.announcements_mut().repeat(address, now);
     }
 
+    /// Probes the gateways and recently seen hosts. A reply advances [`Self::last_answer`].
+    pub(crate) fn probe_hosts(&mut self, now: Duration) {
+        for interface in self.lan.open_interfaces() {
+            self.hellos.ask_hosts(interface, &mut self.lan, now);
+        }
+    }
+
     pub(crate) fn last_answer(&self) -> Duration {
         self.last_answer
     }

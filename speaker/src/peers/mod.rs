@@ -91,6 +91,10 @@ impl Prober {
         self.table.record(input, now);
     }
 
+    pub(crate) fn take_lan_probe(&mut self, now: Duration) -> bool {
+        self.table.take_lan_probe(now)
+    }
+
     pub(crate) fn members_changed(&mut self) {
         self.are_members_stale = true;
     }

@@ -45,6 +45,7 @@ pub(crate) struct PeerTable {
     /// Whether each probed peer returns hand-back's path probes.
     paths: BTreeMap<NodeName, bool>,
     last_contact: Duration,
+    next_lan_probe: Duration,
     last_step: Duration,
     /// No probe is sent before this time, because the last step sent as many as it may.
     paused_until: Duration,
@@ -68,6 +69,7 @@ impl PeerTable {
             reports: Reports::new(),
             paths: BTreeMap::new(),
             last_contact: Duration::ZERO,
+            next_lan_probe: Duration::ZERO,
             last_step: Duration::ZERO,
             paused_until: Duration::ZERO,
             has_news: false,
@@ -204,6 +206,20 @@ impl PeerTable {
             row.judge(has_contact && !has_stalled, &self.timers, now);
         }
         true
+    }
+
+    /// Whether to probe the hosts on the LAN now. When all members are silent, only those hosts can show that this node is connected.
+    pub(super) fn take_lan_probe(&mut self, now: Duration) -> bool {
+        let is_suspect = |row: &Row| row.state().node == PeerState::Suspect;
+        let is_due = now
+            >= self
+                .next_lan_probe
+                .max(self.last_contact + self.timers.suspect)
+            && self.rows.values().any(is_suspect);
+        if is_due {
+            self.next_lan_probe = now + self.timers.suspect;
+        }
+        is_due
     }
 
     /// The states of the peers that are not entirely Up.

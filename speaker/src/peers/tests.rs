@@ -99,7 +99,7 @@ impl Cluster {
                 .filter(|(n, _)| *n != me && !loses(me, *n, Target::Agent));
             let others = Reports::from_iter(others.map(|(n, report)| (name(n), report.clone())));
             table.record(Input::Reports(&others), now);
-            if self.has_gateway {
+            if table.take_lan_probe(now) && self.has_gateway || !others.is_empty() {
                 table.record(Input::Contact(now), now);
             }
             let mut sent = Vec::new();

@@ -185,6 +185,9 @@ impl Node {
             }
             is_news =
                 prober.step(&mut self.ownership, now) && self.reports.set_peers(prober.table());
+            if prober.take_lan_probe(now) {
+                self.layer2.probe_hosts(now);
+            }
         }
         if !self.intake.is_busy() {
             let peers = self.prober.as_ref().map(Prober::table);
