@@ -1,5 +1,7 @@
 //! The allowances for actions that ferrolb delays or omits on purpose, because a wrong guess would break sessions. Pure.
 
+use ferrolb_tests::attempts::Transport;
+
 use super::{Oracle, RECOVERY, SECOND};
 use crate::clock::Millis;
 use crate::history::Service;
@@ -16,7 +18,7 @@ const ROUTER_ARP_PROBING: Millis = 3 * SECOND;
 /// Whether a deliberate delay excuses a new connection from check 1.
 pub(super) fn excuses(oracle: &Oracle<'_>, attempt: &Attempt) -> bool {
     router_may_lose_hung_owner(oracle, attempt)
-        || affinity_waits_for_down(oracle, attempt)
+        || session_waits_for_down(oracle, attempt)
         || follows_readiness(oracle, attempt)
 }
 
@@ -52,13 +54,16 @@ fn router_may_lose_hung_owner(oracle: &Oracle<'_>, attempt: &Attempt) -> bool {
         .any(|since| attempt.at >= since + probing)
 }
 
-/// A client with affinity stays with its pod while the pod's node is Suspect.
-fn affinity_waits_for_down(oracle: &Oracle<'_>, attempt: &Attempt) -> bool {
+/// A client with affinity stays with its pod while the pod's node is Suspect. A steering node cannot tell new clients and new UDP flows
+/// from established ones, so with direct forwarding those wait too.
+fn session_waits_for_down(oracle: &Oracle<'_>, attempt: &Attempt) -> bool {
     let Attempt { at, service, .. } = *attempt;
-    if !(service.has_affinity
-        && attempt.is_returning_client
-        && oracle.setup.uses_remote_pods(service))
-    {
+    let may_be_a_session = if oracle.setup.forwarding == "direct" {
+        service.has_affinity || attempt.transport == Transport::Udp
+    } else {
+        service.has_affinity && attempt.is_returning_client
+    };
+    if !may_be_a_session || !oracle.setup.uses_remote_pods(service) {
         return false;
     }
     let world = oracle.timeline.at(at);

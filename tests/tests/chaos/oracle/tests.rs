@@ -287,6 +287,26 @@ fn only_returning_clients_with_affinity_wait_until_a_node_is_down() {
 }
 
 #[test]
+fn new_udp_flows_wait_until_a_node_is_down_only_with_direct_forwarding() {
+    let outage = |forwarding, transport, until| {
+        let mut run = under(&[PowerCut(1)]).announced_by(2, 0);
+        run.setup.forwarding = forwarding;
+        for at in (0..until).step_by(100) {
+            let attempt = failed_attempt(at, run.service);
+            run.seen.attempts.push(Attempt {
+                transport,
+                ..attempt
+            });
+        }
+        run.outage(0..0)
+    };
+    assert_eq!(outage("direct", Transport::Udp, 7000), PASSES);
+    assert_eq!(outage("direct", Transport::Udp, 7200), [1]);
+    assert_eq!(outage("direct", Transport::Tcp, 2200), [1]);
+    assert_eq!(outage("nat", Transport::Udp, 2200), [1]);
+}
+
+#[test]
 fn a_pod_network_fault_is_excused_only_without_a_second_source() {
     let outage = |run: Run, owner| run.announced_by(owner, 0).outage(0..12_000);
     for owner in 1..=3 {
