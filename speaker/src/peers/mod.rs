@@ -123,6 +123,9 @@ impl Prober {
         if std::mem::take(&mut self.are_members_stale) {
             self.table.set_members(self.members(ownership), now);
         }
+        if self.table.take_new_flow() {
+            ownership.renew_ping_identifier();
+        }
         let has_stepped = self.table.step(now, |name, probe| {
             if !ownership.may_ask(probe.node_ip) {
                 return false;

@@ -50,6 +50,7 @@ pub(crate) struct PeerTable {
     /// No probe is sent before this time, because the last step sent as many as it may.
     paused_until: Duration,
     has_news: bool,
+    needs_new_flow: bool,
 }
 
 impl PeerTable {
@@ -73,6 +74,7 @@ impl PeerTable {
             last_step: Duration::ZERO,
             paused_until: Duration::ZERO,
             has_news: false,
+            needs_new_flow: false,
         }
     }
 
@@ -136,6 +138,9 @@ impl PeerTable {
         self.reports.clone_from(reports);
         for (name, row) in &mut self.rows {
             if changed & node_bit(name.as_str()) != 0 {
+                self.needs_new_flow |= *name != self.me
+                    && row.pods().is_reached()
+                    && missed(reports) & node_bit(name.as_str()) != 0;
                 row.probe_now();
             }
             if let Some(boot) = reports.get(name).and_then(|report| report.boot) {
@@ -206,6 +211,12 @@ impl PeerTable {
             row.judge(has_contact && !has_stalled, &self.timers, now);
         }
         true
+    }
+
+    /// Whether the pings need a new ICMP identifier, because this node is about to vouch for pods that another node misses. A
+    /// NetworkPolicy passes flows that are older than the policy, so replies on the old flow prove nothing.
+    pub(super) fn take_new_flow(&mut self) -> bool {
+        std::mem::take(&mut self.needs_new_flow)
     }
 
     /// Whether to probe the hosts on the LAN now. When all members are silent, only those hosts can show that this node is connected.

@@ -21,6 +21,8 @@ struct Cluster {
     members: BTreeMap<NodeName, Member>,
     /// Whether a ping from one node to a target on another is lost.
     loses: fn(u8, u8, Target) -> bool,
+    /// The nodes whose pings belong to a flow that is older than the filter, and are never lost.
+    established: Vec<u8>,
     can_send: bool,
     has_gateway: bool,
     boot: u64,
@@ -56,6 +58,7 @@ impl Cluster {
             tables: (0..nodes.min(4)).map(empty).collect(),
             members: (0..nodes).map(|n| (name(n), member(n))).collect(),
             loses,
+            established: Vec::new(),
             can_send: true,
             has_gateway: true,
             boot: 1,
@@ -102,6 +105,9 @@ impl Cluster {
             if table.take_lan_probe(now) && self.has_gateway || !others.is_empty() {
                 table.record(Input::Contact(now), now);
             }
+            if table.take_new_flow() {
+                self.established.retain(|node| *node != me);
+            }
             let mut sent = Vec::new();
             table.step(now, |to, probe| {
                 sent.extend(self.can_send.then(|| (to.as_str().parse().unwrap(), probe)));
@@ -115,7 +121,7 @@ impl Cluster {
                     } else {
                         Target::Pod
                     };
-                    if !loses(me, to, target) {
+                    if !loses(me, to, target) || self.established.contains(&me) {
                         table.record(Input::EchoReply(ip), now);
                     }
                 }
@@ -248,6 +254,14 @@ fn a_node_that_is_cut_off_or_stalled_declares_nobody_down() {
     cluster.now += Duration::from_secs(10);
     cluster.stays(Suspect, 4900);
     assert_eq!(cluster.after(200), Down);
+}
+
+#[test]
+fn pings_that_are_older_than_a_network_policy_are_no_second_source() {
+    let mut cluster = Cluster::new(3, NOTHING);
+    cluster.established = vec![1, 2];
+    cluster.loses = DEFAULT_DENY;
+    cluster.stays(Up, 10_000);
 }
 
 #[test]

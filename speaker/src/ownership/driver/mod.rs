@@ -203,6 +203,10 @@ impl Ownership {
         self.socket.ping(to)
     }
 
+    pub(crate) fn renew_ping_identifier(&mut self) {
+        self.socket.renew_ping_identifier();
+    }
+
     /// Sends a `Ping` message, which the member's agent answers with a `Pong`.
     pub(crate) fn ping_agent(&mut self, member: &NodeName) {
         self.send(member, &Message::Ping, false);

@@ -79,16 +79,8 @@ impl MemberSocket {
         };
         let mut problems = Vec::new();
         if self.ping.is_none() {
-            let other = match address {
-                IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED.into(),
-                IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED.into(),
-            };
-            self.other_ping = random()
-                .ok()
-                .and_then(|cookie| KernelPing::open(other, cookie).ok());
-            let cookie = random().map_err(PingError::from);
-            match cookie.and_then(|cookie| KernelPing::open(address, cookie)) {
-                Ok(ping) => self.ping = Some(ping),
+            match self.open_ping(address) {
+                Ok(()) => {}
                 Err(PingError::NoRight) => problems.push(Problem::NoPing(Cause::NoRight)),
                 Err(PingError::Io(e)) => {
                     problems.push(Problem::NoPing(Cause::Kernel(e.to_string())));
@@ -103,6 +95,23 @@ impl MemberSocket {
             });
         }
         problems
+    }
+
+    fn open_ping(&mut self, address: IpAddr) -> Result<(), PingError> {
+        let other = match address {
+            IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        self.ping = Some(KernelPing::open(address, random()?)?);
+        self.other_ping = KernelPing::open(other, random()?).ok();
+        Ok(())
+    }
+
+    /// Reopens the ICMP sockets, so that conntrack sees the next pings as new flows. The old sockets stay if that fails.
+    pub(super) fn renew_ping_identifier(&mut self) {
+        if let Some(address) = self.address {
+            let _ = self.open_ping(address);
+        }
     }
 
     /// The keys that are currently accepted.
