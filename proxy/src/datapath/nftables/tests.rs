@@ -456,8 +456,8 @@ async fn an_outdated_copy_of_the_table_is_repaired_while_running_and_at_a_start(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_suspect_endpoint_keeps_its_answered_udp_flows_except_dns_until_it_is_down() {
-    for (number, is_answered, kept) in [(80, true, 1), (80, false, 0), (53, true, 0)] {
+async fn a_suspect_endpoint_keeps_its_udp_flows_except_dns_until_it_is_down() {
+    for (number, is_answered, kept) in [(80, true, 1), (80, false, 1), (53, true, 0)] {
         let mut web = web(Protocol::Udp);
         web.ports = vec![port(number, Protocol::Udp)];
         let mut node = Node::new(served(&web, &["a1", "b1"])).await;
