@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ferrolb_tests::client::{arp, mac};
 use ferrolb_tests::rows::{ADDRESSES, WEB};
+use ferrolb_tests::timers::FINAL_FAILOVER;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
@@ -116,6 +117,7 @@ fn without_the_api_server_a_dead_node_is_replaced_and_one_that_restarts_announce
     let heir = story.is_answered(WEB);
     assert_ne!(heir, victim);
     let setup = story.cluster.setup.clone();
+    std::thread::sleep(FINAL_FAILOVER * setup.timer_scale);
     story.cluster.node_mut(&victim).start_agent(&setup);
     let status = wait::expect("it says what it waits for", SOON, || {
         story.cluster.node(&victim).status(&setup)

@@ -13,6 +13,7 @@ use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
 use ferrolb_tests::node::{AgentSetup, Node, PodLinks};
 use ferrolb_tests::paths::{TempDir, ferrolb};
+use ferrolb_tests::timers::FINAL_FAILOVER;
 use ferrolb_tests::{need, wait};
 
 const NEAR: Ipv4Addr = Ipv4Addr::new(172, 17, 9, 1);
@@ -127,6 +128,7 @@ fn one_node_answers_for_an_external_ip_and_leaves_it_to_whoever_else_does() {
         "the other node takes over",
         &[nodes[second].netns()],
     );
+    std::thread::sleep(FINAL_FAILOVER * setup.timer_scale);
     lan.replug(&nodes[first].host);
     is_served();
 

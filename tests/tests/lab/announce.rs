@@ -203,6 +203,8 @@ fn an_agent_that_restarts_hands_its_address_over_and_is_not_missed() {
             other => Err(format!("{other:?}")),
         }
     });
+    // Before the move is final, the speed of the restart would decide whether the VIP returns.
+    std::thread::sleep(FINAL_FAILOVER * setup.timer_scale);
     cluster.node_mut(&owner).start_agent(&setup);
     cluster.settled(&[WEB]).unwrap();
     assert_eq!(cluster.announcer(WEB.into()).unwrap(), heir);
