@@ -1,5 +1,5 @@
 //! Direct forwarding (DSR): a step before either datapath, which steers a client's packet to a node with an endpoint.
-//! docs/design/steering.md has the design, and [`rules`] the rules.
+//! docs/design/steering.md has the design, and `rules` the rules.
 //!
 //! `paths` tracks which members are reachable, and `targets` uses that to choose a virtual server's `group`. `desired` holds all groups,
 //! `record` turns them into operations, and `table` applies the operations. On the `reviewer` thread, `review` finds the flows that this

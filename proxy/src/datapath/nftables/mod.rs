@@ -1,7 +1,7 @@
 //! The nftables datapath: destination NAT by the elements of one static table, and a local route for each Service IP.
 //!
 //! `lower` translates plans into virtual servers, `desired` keeps them, and `diff` compares their elements with the record of what the
-//! kernel holds. `stale` says which TCP connections must end afterwards. The rules are in [`rules`].
+//! kernel holds. `stale` says which TCP connections must end afterwards. The rules are in `rules`.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

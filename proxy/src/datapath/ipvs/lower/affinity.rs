@@ -1,5 +1,5 @@
 //! The objects that extend `sessionAffinity: ClientIP` across all IPs of a Service: numbers for its ports and endpoints, and an affinity
-//! server for each real server. [`crate::datapath::ipvs::rules::affinity`] has the rules that use them.
+//! server for each real server. `crate::datapath::ipvs::rules::affinity` has the rules that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
