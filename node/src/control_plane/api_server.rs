@@ -1,7 +1,7 @@
 //! Probes the local API server's readiness, and derives the state by which this member is ranked.
 //!
 //! When etcd stalls or recovers, the API servers notice up to a second apart, because each checks etcd once a second and caches the result.
-//! That must not move the control-plane VIP, so the holder is ranked by its latest probe result, and every other member by its worst recent
+//! The delay must not move the VIP, so the holder is ranked by its latest probe result, and every other member by its worst recent
 //! one.
 
 use std::collections::VecDeque;
