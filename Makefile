@@ -237,6 +237,7 @@ e2e: lab audited ## A cluster of real kubelets with Flannel and with Calico, and
 
 installers: lab $(if $(chosen-program),,audited) ## The manual's commands on kubeadm and minikube, beside MetalLB; needs root; FERROLB_SCENARIOS=round-trip
 	@hack/setup machines
+	@$(if $(findstring upgrade,$(or $(FERROLB_SCENARIOS),upgrade)),hack/previous $(FROM))
 	@FERROLB_BIN=$(abspath $(or $(chosen-program),$(release))) FERROLB_NEEDS=strict $(cargo-test) --test installers -- --nocapture
 
 oldest: plane ## The client and the controller with the oldest supported Kubernetes; needs micromamba

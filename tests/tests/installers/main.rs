@@ -2,45 +2,66 @@
 //! `hack/machines` provides the clusters. Lines of the output that begin with "=> " are figures.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod agents;
 mod commands;
+mod finish;
 mod router;
 mod site;
+mod systemd_proxy;
 mod targets;
 mod traffic;
+mod upgrade;
 
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 
-use commands::{APPLY, UNDO, documented, install, migrate, uninstall};
+use commands::{APPLY, TAKEN_OVER, UNDO, documented, install, migrate, uninstall};
 use site::{ADMIN, Site, eventually};
 use targets::{EXAMPLES, Protocol, addresses, served};
 use traffic::{measure, step, without_loss};
 
 const CHECK: &str = "ferrolb check --kubeconfig";
+/// Prints the UIDs and specs of the user's pool and advertisement.
+const POOL: &str = "kubectl -n metallb-system get ipaddresspool/office l2advertisement/office -o 'jsonpath={..uid} {..spec}'";
 
-/// A name, the verb of `hack/machines` that makes the cluster, and what happens there.
-type Scenario = (&'static str, &'static str, fn(&Site));
+/// A scenario's name and test.
+type Scenario = (&'static str, fn(&Site));
 
-/// Neighbours with the same verb share a cluster. Each works on a new one too.
-const SCENARIOS: [Scenario; 8] = [
-    ("minikube", "minikube", one_command_serves_a_new_minikube),
-    ("clients", "cluster", the_clients_notice_a_loss),
+/// The `hack/machines` verb that creates each cluster, and the scenarios that share the cluster. Each scenario also works alone.
+/// `round-trip` and `upgrade` need a cluster that never had ferrolb. `power` and `systemd-proxy` delete kube-proxy's DaemonSet.
+const CLUSTERS: [(&str, &[Scenario]); 3] = [
     (
-        "round-trip",
-        "cluster",
-        the_cluster_is_taken_over_and_given_back,
+        "minikube",
+        &[("minikube", one_command_serves_a_new_minikube)],
     ),
-    ("killed", "cluster", a_killed_apply_goes_on_or_is_undone),
-    ("bgp", "cluster", a_router_always_has_a_route),
     (
-        "put-back",
         "cluster",
-        a_node_on_which_connections_fail_is_put_back,
+        &[
+            ("clients", the_clients_notice_a_loss),
+            ("round-trip", the_cluster_is_taken_over_and_given_back),
+            ("killed", a_killed_apply_goes_on_or_is_undone),
+            ("bgp", a_router_always_has_a_route),
+            ("put-back", a_node_on_which_connections_fail_is_put_back),
+            ("rollback", a_node_without_a_proxy_is_a_fault),
+            (
+                "finish",
+                finish::nodes_reboot_without_metallb_and_kube_proxy,
+            ),
+            ("power", a_node_joins_and_all_lose_power),
+        ],
     ),
-    ("rollback", "cluster", a_node_without_a_proxy_is_a_fault),
-    ("power", "cluster", a_node_joins_and_all_lose_power),
+    (
+        "cluster",
+        &[
+            ("upgrade", upgrade::an_upgrade_keeps_roles_and_datapath),
+            (
+                "systemd-proxy",
+                systemd_proxy::the_user_stops_and_starts_kube_proxy,
+            ),
+        ],
+    ),
 ];
 
 #[test]
@@ -53,18 +74,22 @@ fn the_manual_works_on_real_installers() {
     );
     let wanted = std::env::var("FERROLB_SCENARIOS").unwrap_or_default();
     let wanted: Vec<_> = wanted.split_terminator(',').collect();
-    let names = SCENARIOS.map(|(name, ..)| name);
+    let all = CLUSTERS.iter().flat_map(|(_, scenarios)| *scenarios);
+    let names = Vec::from_iter(all.map(|(name, _)| *name));
     for name in &wanted {
         assert!(
             names.contains(name),
             "FERROLB_SCENARIOS has {name:?}: choose from {names:?}"
         );
     }
-    let mut chosen = SCENARIOS.to_vec();
-    chosen.retain(|(name, ..)| wanted.is_empty() || wanted.contains(name));
-    for sharing in chosen.chunk_by(|one, next| one.1 == next.1) {
-        let site = Site::start(sharing[0].1);
-        for (name, _, scenario) in sharing {
+    for (verb, scenarios) in CLUSTERS {
+        let mut chosen = scenarios.to_vec();
+        chosen.retain(|(name, _)| wanted.is_empty() || wanted.contains(name));
+        if chosen.is_empty() {
+            continue;
+        }
+        let site = Site::start(verb);
+        for (name, scenario) in chosen {
             println!("== {name}");
             scenario(&site);
         }
@@ -121,30 +146,24 @@ fn the_clients_notice_a_loss(site: &Site) {
 }
 
 fn the_cluster_is_taken_over_and_given_back(site: &Site) {
-    let pool = "kubectl -n metallb-system get ipaddresspool/office l2advertisement/office -o 'jsonpath={..uid} {..spec}'";
-    let of_the_user = || (all_addresses(site), site.at(ADMIN, pool));
+    let of_the_user = || (all_addresses(site), site.at(ADMIN, POOL));
     let (before, pods) = (of_the_user(), replaced_pods(site));
     without_loss(site, "kubeadm: install, apply, undo, uninstall", || {
         install(site);
         rolled_out(site);
         a_new_service_works(site);
-        apply(site);
-        a_new_service_works(site);
-        assert_eq!(of_the_user(), before);
-        undo(site, &pods);
-        a_new_service_works(site);
+        agents::with_clean_logs(site, || {
+            apply(site);
+            a_new_service_works(site);
+            assert_eq!(of_the_user(), before);
+            undo(site, &pods);
+            a_new_service_works(site);
+        });
         uninstall(site);
-        prints_nothing(site, ADMIN, "kubectl -n ferrolb-system get pods -o name");
         a_new_service_works(site);
     });
     assert_eq!(of_the_user(), before);
-    for node in site.nodes() {
-        let left = site.at(&node, "nft list tables; ip -brief link");
-        assert!(
-            !left.contains("ferrolb") && !left.contains("kube-ipvs0"),
-            "{node} has:\n{left}"
-        );
-    }
+    ferrolb_left_no_rules(site);
     println!("=> the same addresses and pools, and nothing of ferrolb in a kernel");
 }
 
@@ -261,10 +280,9 @@ fn a_node_joins_and_all_lose_power(site: &Site) {
         served(site, &EXAMPLES);
     });
 
-    // A new release must find the API server's address although ferrolb's old rules look like a third proxy.
+    // A reinstall must keep the proxy role, although no stopped DaemonSet shows that there was a takeover.
     site.at(ADMIN, "kubectl -n kube-system delete daemonset kube-proxy");
     uninstall(site);
-    prints_nothing(site, ADMIN, "kubectl -n ferrolb-system get pods -o name");
     install(site);
     rolled_out(site);
     ferrolb_serves_alone(site);
@@ -288,7 +306,10 @@ fn a_node_joins_and_all_lose_power(site: &Site) {
 }
 
 fn apply(site: &Site) {
-    assert!(migrate(site, APPLY, None).succeeded, "{APPLY} failed");
+    let run = migrate(site, APPLY, None);
+    assert!(run.succeeded, "{APPLY} failed");
+    let is_complete = run.output.contains(TAKEN_OVER) || run.output.contains("nothing to change");
+    assert!(is_complete, "{APPLY} left work to the user");
     step("applied");
     ferrolb_serves_alone(site);
 }
@@ -297,6 +318,10 @@ fn apply(site: &Site) {
 fn undo(site: &Site, pods: &str) {
     assert!(migrate(site, UNDO, None).succeeded, "{UNDO} failed");
     step("undone");
+    others_serve_again(site, pods);
+}
+
+fn others_serve_again(site: &Site, pods: &str) {
     eventually("what ferrolb replaced runs again", || {
         let now = replaced_pods(site);
         if now == pods { Ok(()) } else { Err(now) }
@@ -324,6 +349,31 @@ fn ferrolb_serves_alone(site: &Site) {
         prints_nothing(site, &node, "iptables-save -t nat | sed -n /^:KUBE-SEP/p");
     }
     eventually(CHECK, || site.try_at(ADMIN, CHECK));
+}
+
+fn ferrolb_left_no_rules(site: &Site) {
+    for node in site.nodes() {
+        let left = site.at(&node, "nft list tables; ip -brief link");
+        assert!(
+            !left.contains("ferrolb") && !left.contains("kube-ipvs0"),
+            "{node} has:\n{left}"
+        );
+    }
+}
+
+/// Power-cycles a node, and waits until ferrolb alone serves all Services and DNS to all clients.
+fn reboot(site: &Site, node: &str) {
+    step(&format!("node {node} reboots"));
+    site.machines(&["power-off", node]);
+    let start = Instant::now();
+    site.machines(&["boot", node]);
+    site.machines(&["ready"]);
+    served(site, &EXAMPLES);
+    println!(
+        "=> all Services respond {:.0?} after node {node} booted",
+        start.elapsed()
+    );
+    ferrolb_serves_alone(site);
 }
 
 #[track_caller]
