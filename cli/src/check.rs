@@ -9,13 +9,12 @@ use std::path::Path;
 
 use clap::{Args, ValueEnum};
 use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
-use ferrolb_node::config::DEFAULT_PORT;
+use ferrolb_node::config::{DEFAULT_NET_SYSCTLS, DEFAULT_PORT};
 use ferrolb_node::internal::status::Health;
 use ferrolb_node::proxy_choice::{ProxyChoice, with_alternative};
 use ferrolb_proxy::datapath::Kind;
 use ferrolb_proxy::internal::{
-    KernelError, KubeProxy, has_ipvs, has_nftables, leftover_table, missing_hand_back,
-    strict_chains,
+    KernelError, KubeProxy, dry_run, leftover_table, missing_hand_back, strict_chains,
 };
 
 use crate::api;
@@ -41,8 +40,11 @@ Examples:
 Exit codes: 0 there is no fault, 1 the API server did not answer or refused,
 2 a mistake in the arguments, 3 there is a fault.";
 
-/// The title of the warning about a firewall whose policy is to drop.
+/// The title of the warning about a default-deny firewall.
 pub(crate) const FIREWALL: &str = "no firewall drops the traffic of Services";
+
+/// The state directory of the agent's pod and of the systemd unit.
+const STATE: &str = "/var/lib/ferrolb";
 
 /// Bits of the capabilities in /proc/self/status (capabilities(7)).
 const NET_ADMIN: u64 = 1 << 12;
@@ -123,7 +125,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     let unknown = of_agent.first().map(|_| Proxy::Auto);
     let proxy = args.proxy.or_else(running).or(unknown);
     let proxy = proxy.unwrap_or(Proxy::Ipvs);
-    let (mut steps, datapath) = host(proxy).await;
+    let (mut steps, choice) = host(proxy).await;
     // A running proxy counts the packets that the firewall really drops, so the warning is not needed.
     steps.retain(|step| {
         step.title != FIREWALL || running().is_none_or(|running| running == Proxy::None)
@@ -141,26 +143,33 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
         proxy.mode().is_ours(),
         listening.map(|step| step.mark),
     ));
-    steps.push(replies::check(node, datapath).await);
+    steps.push(replies::check(node, choice.and_then(|choice| choice.datapath)).await);
     steps.extend(of_agent);
     steps
 }
 
-/// Checks the kernel and this process's capabilities. Also returns the datapath that was checked.
-pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
+/// Chooses a datapath as the agent does, and makes a dry run of its preparation. Returns no choice if a step is a fault.
+pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) {
     let ours = proxy.mode().is_ours();
     let mut steps = vec![rights(ours)];
-    let choice = ProxyChoice::of(proxy.mode()).await;
-    let datapath = choice.as_ref().ok().and_then(|choice| choice.datapath);
+    let net = std::env::var_os("FERROLB_NET_SYSCTLS").unwrap_or(DEFAULT_NET_SYSCTLS.into());
+    let (state, net) = (Path::new(STATE), Path::new(&net));
+    let chosen = ProxyChoice::on_host(proxy.mode(), state, net).await;
+    let choice = chosen.as_ref().ok().copied();
+    let datapath = choice.and_then(|choice| choice.datapath);
     if proxy == Proxy::Auto {
-        let mut step = of_kernel("a datapath is chosen", choice.as_ref());
-        step.says
-            .extend(choice.ok().and_then(|choice| choice.reason));
+        let mut step = of_kernel("a datapath is chosen", chosen.as_ref());
+        step.says.extend(choice.and_then(|choice| choice.reason));
         steps.push(step);
     }
-    if datapath == Some(Kind::Ipvs) {
-        let found = has_ipvs().await.map_err(with_alternative);
-        steps.push(of_kernel("the kernel has IPVS", found.as_ref()));
+    if let Some(kind) = datapath {
+        let prepared = dry_run(kind, state, net).await.map_err(with_alternative);
+        if kind == Kind::Ipvs {
+            steps.push(of_kernel("the kernel has IPVS", prepared.as_ref()));
+        }
+        if kind == Kind::Nftables || prepared.is_ok() {
+            steps.push(of_kernel("the kernel has nftables", prepared.as_ref()));
+        }
     }
     if ours {
         let found = match KubeProxy::open() {
@@ -173,11 +182,6 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
             Ok(Some(problem)) => (Mark::Warning, problem),
             Err(_) => (Mark::Unknown, String::new()),
         };
-        let found = match datapath {
-            Some(Kind::Nftables) => has_nftables().await.and(found),
-            _ => found,
-        };
-        steps.push(of_kernel("the kernel has nftables", found.as_ref()));
         let title = "kube-proxy has left nothing in the kernel";
         steps.push(CheckStep { title, mark, says });
     }
@@ -194,14 +198,17 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<Kind>) {
         );
         steps.push(step(FIREWALL, Mark::Warning, Some(says)));
     }
-    (steps, datapath)
+    let choice = choice.filter(|_| are_well(&steps));
+    (steps, choice)
 }
 
-/// The step for the result of a kernel query. A missing permission is no fault here, because another step reports it.
+/// The step for the result of a kernel query. A missing capability is no fault here, because another step reports it.
 fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
-        Err(KernelError::Permission { .. }) => (Mark::Unknown, "only root may ask".to_owned()),
+        Err(KernelError::Permission { .. }) if rights(true).mark == Mark::Fault => {
+            (Mark::Unknown, "only root may ask".to_owned())
+        }
         Err(error) => (Mark::Fault, error.to_string()),
     };
     CheckStep { title, mark, says }

@@ -7,7 +7,7 @@ use ferrolb_api::proxy_config::ProxyConfig;
 use ferrolb_node::lock::{StateLock, lock_datapath};
 use ferrolb_proxy::config::Config;
 use ferrolb_proxy::internal::{
-    LinuxConfig, count_kernel_objects, has_settings, ipvs_table, kept_forwarding,
+    DATAPATH_FILE, LinuxConfig, count_kernel_objects, has_settings, ipvs_table, kept_forwarding,
     leave_to_kube_proxy,
 };
 use ferrolb_proxy::run::cleanup;
@@ -28,7 +28,7 @@ sysctls that the node changed, but leaves forwarding on for containers that were
 attached since. Of the nftables datapath, it removes the table
 `inet ferrolb_nft` and the local routes of the Services' addresses. It also
 removes the tables of hand-back and of direct forwarding. Stop the node
-first. Assigned addresses are kept.
+first. Assigned addresses are kept, and --proxy auto chooses a datapath again.
 
 Exit codes: 0 everything was removed, 1 something could not be removed, 2 a
 mistake in the arguments.";
@@ -71,7 +71,13 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
         print(report.as_bytes())?;
         let failed = |why| Error::Failed(format!("some things could not be removed: {why}"));
         print(note.map_err(failed)?.as_bytes())
-    })
+    })?;
+    let file = args.state.join(DATAPATH_FILE);
+    if file.exists() {
+        let failed = |error| Error::Failed(format!("cannot remove {}: {error}", file.display()));
+        std::fs::remove_file(&file).map_err(failed)?;
+    }
+    Ok(())
 }
 
 /// For each kind of kernel object, the line that reports its removal and how many exist. See [`count_kernel_objects`].

@@ -1,9 +1,11 @@
 //! Chooses the node's datapath, once at startup.
 
-use ferrolb_proxy::datapath::Kind;
-use ferrolb_proxy::internal::{KernelError, has_ipvs};
+use std::path::Path;
 
-use crate::config::ProxyMode;
+use ferrolb_proxy::datapath::Kind;
+use ferrolb_proxy::internal::{KernelError, datapath_in_use, dry_run, filters_input, has_ipvs};
+
+use crate::config::{AgentConfig, ProxyMode};
 
 /// The datapath that a [`ProxyMode`] resolves to on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,27 +31,51 @@ impl ProxyChoice {
         }
     }
 
+    /// The datapath that an agent with these settings uses.
+    pub(crate) async fn for_agent(args: &AgentConfig) -> Result<Self, KernelError> {
+        Self::on_host(args.proxy, &args.state, &args.net_sysctls).await
+    }
+
+    /// Like [`Self::of`], but `auto` keeps the node's datapath, and otherwise chooses IPVS only where it would serve. Changes nothing.
+    /// Internal.
+    #[doc(hidden)]
+    pub async fn on_host(mode: ProxyMode, state: &Path, net: &Path) -> Result<Self, KernelError> {
+        if mode != ProxyMode::Auto {
+            return Self::of(mode).await;
+        }
+        if let Some(datapath) = datapath_in_use(state, net).await? {
+            return Ok(Self::because(datapath, "this node already uses it"));
+        }
+        let ipvs = dry_run(Kind::Ipvs, state, net).await;
+        if ipvs.is_ok() && filters_input().await? {
+            let cause = "a host firewall filters INPUT, where IPVS receives its requests";
+            return Ok(Self::because(Kind::Nftables, cause));
+        }
+        Self::automatic(ipvs)
+    }
+
     pub(crate) fn named(datapath: Option<Kind>) -> Self {
         let reason = None;
         Self { datapath, reason }
     }
 
     fn automatic(has_ipvs: Result<(), KernelError>) -> Result<Self, KernelError> {
-        let (datapath, reason) = match has_ipvs {
-            Ok(()) => (
-                Kind::Ipvs,
-                "--proxy auto chose ipvs, because the kernel has it",
-            ),
-            Err(KernelError::Missing { .. }) => (
-                Kind::Nftables,
-                "--proxy auto chose nftables, because the kernel cannot load IPVS (module ip_vs)",
-            ),
-            Err(error) => return Err(error),
-        };
-        Ok(Self {
-            datapath: Some(datapath),
-            reason: Some(reason),
-        })
+        match has_ipvs {
+            Ok(()) => Ok(Self::because(Kind::Ipvs, "the kernel has it")),
+            Err(KernelError::Missing { what, .. }) => {
+                let cause = format!("the kernel cannot load {what}");
+                Ok(Self::because(Kind::Nftables, &cause))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn because(datapath: Kind, cause: &str) -> Self {
+        let mut choice = Self::named(Some(datapath));
+        let reason = format!("--proxy auto chose {}, because {cause}", choice.name());
+        // The public field is `'static`, and an agent chooses only when it starts.
+        choice.reason = Some(reason.leak());
+        choice
     }
 
     /// The datapath's name: `ipvs`, `nftables` or `none`.
@@ -74,7 +100,7 @@ pub fn with_alternative(mut error: KernelError) -> KernelError {
     if let KernelError::Missing { what, hint } = &mut error
         && what.starts_with("IPVS")
     {
-        hint.push_str(". To serve without IPVS, use --proxy nftables or --proxy auto");
+        hint.push_str(". To serve without IPVS, use --proxy nftables");
     }
     error
 }

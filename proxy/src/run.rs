@@ -79,12 +79,7 @@ impl Proxy {
         shutdown: impl Future<Output = ()> + Send,
     ) -> Result<(), ProxyError> {
         config.can_steer = self.can_steer();
-        let other = match self.kind {
-            Kind::Ipvs => Kind::Nftables,
-            Kind::Nftables => Kind::Ipvs,
-        };
-        let removal =
-            remove_after_first_pass(other, self.linux, reporter.subscribe(), config.audit);
+        let removal = complete_switch(self.kind, self.linux, reporter.subscribe(), config.audit);
         let PeerFeed { peers, probes } = self.feed;
         let work = async {
             match self.kind {
@@ -117,13 +112,19 @@ impl Proxy {
     }
 }
 
-async fn remove_after_first_pass(
-    datapath: Kind,
+/// After the first pass of the datapath `serving`, records it and removes the other datapath.
+async fn complete_switch(
+    serving: Kind,
     linux: LinuxConfig,
     mut status: watch::Receiver<Snapshot>,
     retry: Duration,
 ) -> Infallible {
+    let datapath = match serving {
+        Kind::Ipvs => Kind::Nftables,
+        Kind::Nftables => Kind::Ipvs,
+    };
     while status.wait_for(|status| status.passed).await.is_ok() {
+        datapath::preflight::record(&linux.state_dir, serving);
         let removed = match datapath {
             Kind::Ipvs => cleanup::remove_ipvs(linux.clone()).await,
             Kind::Nftables => cleanup::remove_nftables(linux.meter.clone()).await,

@@ -1,6 +1,6 @@
-//! Runs agents as on a kernel that was built without some nftables modules, such as the kernel of Talos.
+//! Runs agents as on a kernel that was built without some modules, such as the kernel of Talos.
 //!
-//! The lab renames the modules' expressions in each netlink request, so the real kernel rejects the rule with its own error.
+//! The lab changes each netlink request for a module to name something unknown, so the real kernel rejects it with its own error.
 //! Only send(2) is intercepted. The `nft` command uses sendmsg(2) and still has all modules.
 
 use std::fs::File;
@@ -13,17 +13,26 @@ use crate::netns::Netns;
 use crate::seccomp;
 
 const HEADER_LEN: usize = size_of::<libc::nlmsghdr>();
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NEW_RULE: u16 = (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_NEWRULE) as u16;
 /// The header of an `NFTA_EXPR_NAME` attribute with a name of three letters, on a little-endian machine.
 const NAME_HEADER: [u8; 4] = [8, 0, 1, 0];
 
-/// An optional part of nftables.
+/// An optional part of the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Module {
     /// `nft_dup_ipv4` and `nft_dup_ipv6`.
     DupIp,
     /// `nft_fwd_netdev`.
     FwdNetdev,
+    /// `nft_fib_inet`.
+    Fib,
+    /// All of `nf_tables`.
+    NfTables,
+    /// `dummy`.
+    Dummy,
+    /// `tcp_diag` and `udp_diag`.
+    InetDiag,
 }
 
 impl Module {
@@ -32,6 +41,23 @@ impl Module {
         match self {
             Self::DupIp => name == b"dup\0" && i32::from(family) != libc::NFPROTO_NETDEV,
             Self::FwdNetdev => name == b"fwd\0",
+            Self::Fib => name == b"fib\0",
+            Self::NfTables | Self::Dummy | Self::InetDiag => false,
+        }
+    }
+
+    /// The offset of the byte by which a message other than a rule selects the module.
+    fn selector(self, kind: u16, body: &[u8]) -> Option<usize> {
+        match self {
+            Self::NfTables if i32::from(kind >> 8) == libc::NFNL_SUBSYS_NFTABLES => Some(5),
+            Self::Dummy if kind == libc::RTM_NEWLINK => {
+                Some(HEADER_LEN + body.windows(5).position(|name| name == b"dummy")?)
+            }
+            // `RTM_NEWADDR` has the same number, but a prefix length in place of the protocol.
+            Self::InetDiag if kind == SOCK_DIAG_BY_FAMILY && matches!(body, [_, 6 | 17, ..]) => {
+                Some(HEADER_LEN + 1)
+            }
+            _ => None,
         }
     }
 }
@@ -68,7 +94,7 @@ fn rewrite(call: &seccomp_notif, modules: &[Module]) -> io::Result<()> {
     Ok(())
 }
 
-/// The offsets at which the new rules in a netlink datagram name an expression of the modules.
+/// The offsets at which a netlink datagram names the modules or their expressions.
 fn name_offsets(datagram: &[u8], modules: &[Module]) -> Vec<usize> {
     let (mut offsets, mut start) = (Vec::new(), 0);
     while let Some(header) = datagram.get(start..start + HEADER_LEN) {
@@ -76,7 +102,10 @@ fn name_offsets(datagram: &[u8], modules: &[Module]) -> Vec<usize> {
         let Some(body) = datagram.get(start + HEADER_LEN..start + length) else {
             break;
         };
-        if header[4..6] == NEW_RULE.to_ne_bytes() {
+        let kind = u16::from_ne_bytes([header[4], header[5]]);
+        let selectors = modules.iter().filter_map(|m| m.selector(kind, body));
+        offsets.extend(selectors.map(|offset| start + offset));
+        if kind == NEW_RULE {
             for (index, attribute) in body.windows(8).enumerate().step_by(4) {
                 if let Some(name) = attribute.strip_prefix(&NAME_HEADER)
                     && modules.iter().any(|module| module.provides(body[0], name))

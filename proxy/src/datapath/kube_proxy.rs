@@ -23,14 +23,6 @@ impl KubeProxyDetector {
     pub fn observe(&mut self, found: Leftovers) -> bool {
         let before = self.leftovers.as_ref();
         let has_written = before.is_some_and(|before| found.written_since(before));
-        if has_written && !self.is_running {
-            tracing::error!("{KUBE_PROXY_RUNS}");
-        } else if let Some(problem) = found
-            .problem()
-            .filter(|_| before.is_none_or(Leftovers::is_empty))
-        {
-            tracing::warn!("{problem}");
-        }
         self.is_running = (self.is_running || has_written) && !found.is_empty();
         self.leftovers = Some(found);
         self.is_running

@@ -38,6 +38,7 @@ pub mod ipvs;
 pub(crate) mod kernel;
 pub mod kube_proxy;
 pub mod nftables;
+pub(crate) mod preflight;
 pub(crate) mod rules;
 mod source_ranges;
 pub(crate) mod support;

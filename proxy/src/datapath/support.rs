@@ -4,7 +4,6 @@ use super::{direct, ipvs, nftables};
 use crate::linux::KernelError;
 use crate::linux::ipvs::IpVs;
 use crate::linux::nft::Nft;
-use crate::linux::nft::rule::Table;
 
 /// Whether this kernel has IPVS and this process may use it. This loads its module.
 pub async fn has_ipvs() -> Result<(), KernelError> {
@@ -30,14 +29,7 @@ pub async fn leftover_table() -> Result<Option<String>, KernelError> {
 
 /// Whether this kernel has all that the nftables datapath needs, and this process may use it. This loads its modules.
 pub async fn has_nftables() -> Result<(), KernelError> {
-    // Use another table name, because an agent may be running.
-    let name = "ferrolb_check";
-    Nft::open(Table {
-        name,
-        ..nftables::rules::table()
-    })?
-    .check()
-    .await
+    Nft::open(nftables::rules::table())?.check().await
 }
 
 /// After how many seconds without a packet IPVS forgets an established TCP connection.

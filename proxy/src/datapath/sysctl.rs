@@ -4,6 +4,7 @@
 //! written, so a read-only `/proc/sys` works if somebody else has set it. Before a value is changed, the old one is written to
 //! `sysctls.json` in the state directory. `/proc/sys/net` belongs to the network namespace of the thread that opens a file in it.
 
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -74,6 +75,23 @@ impl Sysctls {
         .map(drop)
     }
 
+    /// Checks that each required sysctl is already right or is writable.
+    pub(crate) fn check(&self) -> Result<(), KernelError> {
+        for setting in self.required() {
+            let (path, fail) = (self.net.join(setting.name()), |e| self.error(setting, e));
+            let now = files::read(&path).map_err(fail)?;
+            if setting.target(&now, &now).to_string() != now {
+                File::options().write(true).open(path).map_err(fail)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn required(&self) -> impl Iterator<Item = &Setting> {
+        let is_needed = |s: &&Setting| self.uses_ipvs || !s.name().starts_with(OF_IPVS);
+        REQUIRED.iter().filter(is_needed)
+    }
+
     /// Turns IPv6 forwarding on, from now on. The error says why this node cannot serve IPv6.
     pub(crate) fn prepare_ipv6(&mut self) -> Result<(), KernelError> {
         let prepared = self
@@ -133,8 +151,7 @@ impl Sysctls {
     ) -> Result<Vec<CorrectedSetting>, KernelError> {
         let (changes, mut corrected) = (self.changes(), Vec::new());
         let ipv6 = self.serves_ipv6.then_some(&IPV6_FORWARDING);
-        let is_needed = |s: &&Setting| self.uses_ipvs || !s.name().starts_with(OF_IPVS);
-        for setting in REQUIRED.iter().filter(is_needed).chain(ipv6) {
+        for setting in self.required().chain(ipv6) {
             corrected.extend(self.require(setting, &changes)?);
         }
         let accounting = settings::ACCOUNTING
@@ -161,18 +178,21 @@ impl Sysctls {
         setting: &Setting,
         changes: &Changes,
     ) -> Result<Option<CorrectedSetting>, KernelError> {
-        self.set(setting, changes).map_err(|error| {
-            let path = self.net.join(setting.name());
-            let what = format!("sysctl {} (should be {})", path.display(), setting.value());
-            // A container gets EROFS, an unprivileged process EACCES.
-            match error.kind() {
-                io::ErrorKind::ReadOnlyFilesystem => KernelError::Permission {
-                    what: format!("{what}, its file system is read-only"),
-                },
-                io::ErrorKind::PermissionDenied => KernelError::Permission { what },
-                _ => refused(what, error),
-            }
-        })
+        self.set(setting, changes)
+            .map_err(|e| self.error(setting, e))
+    }
+
+    fn error(&self, setting: &Setting, error: io::Error) -> KernelError {
+        let path = self.net.join(setting.name());
+        let what = format!("sysctl {} (should be {})", path.display(), setting.value());
+        // A container gets EROFS, an unprivileged process EACCES.
+        match error.kind() {
+            io::ErrorKind::ReadOnlyFilesystem => KernelError::Permission {
+                what: format!("{what}, its file system is read-only"),
+            },
+            io::ErrorKind::PermissionDenied => KernelError::Permission { what },
+            _ => refused(what, error),
+        }
     }
 
     fn set(&self, setting: &Setting, changes: &Changes) -> io::Result<Option<CorrectedSetting>> {

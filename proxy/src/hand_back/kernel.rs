@@ -37,8 +37,7 @@ pub(super) async fn method() -> Result<Method, KernelError> {
 }
 
 async fn try_table(table: Table) -> Result<(), KernelError> {
-    let name = "ferrolb_check";
-    let mut nft = Nft::open(Table { name, ..table })?;
+    let mut nft = Nft::open(table)?;
     nft.set_devices(&["lo".to_owned()].into());
     nft.check().await
 }

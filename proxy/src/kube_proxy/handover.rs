@@ -17,7 +17,7 @@ const OWN_SYSCTLS: [&str; 2] = [
     "netfilter/nf_conntrack_events",
 ];
 /// The prefix of the ARP sysctls. A handover keeps them for kube-proxy's ipvs mode, which needs them too.
-const ARP_SYSCTLS: &str = "ipv4/conf/all/arp_";
+pub(crate) const ARP_SYSCTLS: &str = "ipv4/conf/all/arp_";
 /// How long IPVS connections may drain alongside a proxy that cannot take them over.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
 
@@ -48,7 +48,7 @@ pub async fn remove_datapath(config: &LinuxConfig) -> Result<(), KernelError> {
     errors.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// The chains with the policy DROP in nftables, iptables-nft and iptables-legacy.
+/// The default-deny chains in nftables, iptables-nft and iptables-legacy.
 pub async fn strict_chains() -> Result<Vec<StrictChain>, KernelError> {
     let mut chains = Nft::open(table())?.strict_chains().await?;
     chains.extend(crate::linux::legacy::filters()?);

@@ -1,8 +1,8 @@
-//! A chain with the policy DROP, in nftables or legacy iptables.
+//! A default-deny chain, in nftables or legacy iptables.
 
 use super::nft::rule::HookPoint;
 
-/// Another program's base chain with the policy DROP.
+/// Another program's base chain with the policy DROP, or its INPUT chain with a rule that drops or rejects every remaining packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrictChain {
     /// `ip`, `ip6` or `inet`.

@@ -90,7 +90,7 @@ impl SurroundingsReader {
                     tracing::warn!(
                         %error,
                         "the listening sockets of this node cannot be read, so no Service gets a port of the node's own addresses through \
-                         a pool or spec.externalIPs: use a kernel with tcp_diag and udp_diag (CONFIG_INET_DIAG, CONFIG_INET_UDP_DIAG)"
+                         a pool or spec.externalIPs: mount /proc, or use a kernel with tcp_diag and udp_diag (CONFIG_INET_DIAG, CONFIG_INET_UDP_DIAG)"
                     );
                 }
                 self.unread = Some(error);

@@ -38,6 +38,7 @@ mod marks;
 mod matrix;
 mod pmtu;
 mod policy;
+mod preflight;
 mod random;
 mod ranking;
 mod reply_path;

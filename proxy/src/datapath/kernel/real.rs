@@ -96,6 +96,15 @@ impl LinuxKernel {
         })
     }
 
+    /// Has the kernel validate the changes of [`Kernel::prepare`] without making them.
+    pub(crate) async fn dry_run(&mut self) -> Result<(), KernelError> {
+        self.parts.nft().check().await?;
+        if let Routes::Dummy(links) = self.parts.routes() {
+            links.check().await?;
+        }
+        self.sysctls.check()
+    }
+
     pub(crate) fn disable_accounting(&mut self) {
         self.sysctls.disable_accounting();
     }

@@ -49,7 +49,11 @@ pub(super) async fn find<S: Socket>(
         out.extend(chain(payload)?);
         Ok(())
     });
-    let chains = chains.await?;
+    let chains = match chains.await.map_err(nft::unsupported) {
+        // Without nf_tables, kube-proxy uses iptables-legacy.
+        Err(KernelError::Missing { .. }) => Vec::new(),
+        chains => chains?,
+    };
     if !chains
         .iter()
         .any(|(place, _)| names::is_chain(&place.chain))

@@ -55,15 +55,27 @@ impl IpVs<NetlinkSocket> {
     /// Resolves the IPVS netlink family, and makes the kernel load `ip_vs` if necessary.
     pub(crate) async fn open() -> Result<Self, KernelError> {
         let channel = || Channel::open(NETLINK_GENERIC, "IPVS", false);
-        match Self::over(channel()?).await {
-            Err(KernelError::Missing { .. }) => {}
-            result => return result,
+        let mut opened = Self::over(channel()?).await;
+        if let Err(KernelError::Missing { .. }) = opened {
+            if let Err(error) = module::load().await {
+                tracing::debug!(%error, "the kernel did not load xt_ipvs, which depends on ip_vs");
+            }
+            opened = Self::over(channel()?).await;
         }
-        if let Err(error) = module::load().await {
-            tracing::debug!(%error, "the kernel did not load xt_ipvs, which depends on ip_vs");
-        }
-        Self::over(channel()?).await
+        opened.map_err(|error| match error {
+            // Every command needs CAP_NET_ADMIN in the initial user namespace (`GENL_ADMIN_PERM`).
+            KernelError::Permission { .. } if is_in_user_namespace() => KernelError::Missing {
+                what: "IPVS for a user namespace".to_owned(),
+                hint: "run the node in a VM or a privileged container".to_owned(),
+            },
+            other => other,
+        })
     }
+}
+
+/// Whether this process is outside the initial user namespace, which maps all user IDs (user_namespaces(7)).
+fn is_in_user_namespace() -> bool {
+    std::fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| !map.contains("4294967295"))
 }
 
 impl<S: Socket> IpVs<S> {

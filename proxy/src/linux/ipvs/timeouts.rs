@@ -72,7 +72,7 @@ pub(crate) async fn restore<S: Socket>(
 ) -> Result<(), KernelError> {
     let broken = |e| refused(format!("read {}", record.file().display()), e);
     let changes = record.load().map_err(broken)?;
-    if changes.is_empty() {
+    if !record.file().exists() {
         return Ok(());
     }
     let mut old = [0; 3];

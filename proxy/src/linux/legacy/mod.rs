@@ -43,7 +43,7 @@ pub(crate) fn tables() -> impl Iterator<Item = Result<Table, KernelError>> {
     names().map(|(family, name)| read(family, &name))
 }
 
-/// The `iptables-legacy` filter chains with the policy DROP.
+/// The default-deny filter chains of `iptables-legacy`.
 pub(crate) fn filters() -> Result<Vec<StrictChain>, KernelError> {
     let mut found = Vec::new();
     for (family, name) in names().filter(|(_, name)| name == "filter") {

@@ -33,6 +33,8 @@ struct Entry {
     chain: usize,
     /// The byte offset and value of the verdict, if the entry has the standard target.
     verdict: Option<(usize, i32)>,
+    /// Whether the entry drops or rejects every packet.
+    denies_all: bool,
 }
 
 /// An `iptables-legacy` table, as read from the kernel.
@@ -89,15 +91,21 @@ impl Table {
                 begin(name.to_owned(), true);
             }
             let mut verdict = None;
-            match text(target.get(TARGET_NAME)?).as_str() {
+            let target = text(target.get(TARGET_NAME)?);
+            match target.as_str() {
                 "" => verdict = Some((at + start + TARGET, number(data, 0)?.cast_signed())),
                 "ERROR" => begin(text(data), false),
                 _ => {}
             }
+            let denies = target == "REJECT" || matches!(verdict, Some((_, DROP)));
+            // The addresses, interfaces and protocol end at `nfcache`. Matches would follow the header.
+            let selectors = rest.get(..offsets(family) - size_of::<u32>())?;
+            let header = if family == Family::V4 { 112 } else { 168 };
             entries.push(Entry {
                 bytes: at..at + length,
                 chain: chains.len().checked_sub(1)?,
                 verdict,
+                denies_all: denies && start == header && selectors.iter().all(|byte| *byte == 0),
             });
             at += length;
         }
@@ -149,12 +157,14 @@ impl Table {
             .filter_map(|entry| self.chain(entry).zip(self.called(entry)))
     }
 
-    /// The chains with a policy of DROP.
+    /// The chains with a policy of DROP, and INPUT if one of its rules denies every packet.
     pub(super) fn strict(&self) -> impl Iterator<Item = &Chain> {
-        self.hooks.iter().flatten().filter_map(|[_, policy]| {
-            let policy = self.entries.get(self.index(*policy)?)?;
-            self.chain(policy)
-                .filter(|_| matches!(policy.verdict, Some((_, DROP))))
+        self.hooks.iter().flatten().filter_map(|[first, policy]| {
+            let entries = self.entries.get(self.index(*first)?..=self.index(*policy)?);
+            let (policy, rules) = entries?.split_last()?;
+            let chain = self.chain(policy)?;
+            let denies = chain.name == "INPUT" && rules.iter().any(|rule| rule.denies_all);
+            (denies || matches!(policy.verdict, Some((_, DROP)))).then_some(chain)
         })
     }
 

@@ -9,7 +9,7 @@
 //! place) and gets our route. An IPv6 address gets our route and is then removed, together with the kernel's own route.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, ErrorKind::AddrNotAvailable};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ferrolb_api::Family;
@@ -129,31 +129,44 @@ impl<S: Socket> Links<S> {
         let dummy = self.find().await?;
         let raised = !dummy.is_some_and(|d| d.up);
         if raised {
-            let mut message = LinkMessage::default();
-            message.header.flags = LinkFlags::Up;
-            message.header.change_mask = LinkFlags::Up;
-            message.attributes = vec![
-                LinkAttribute::IfName(LINK.to_owned()),
-                LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Dummy)]),
-            ];
-            let request = Request::new(NLM_F_CREATE, RouteNetlinkMessage::NewLink(message));
-            match self.channel.command(request) {
-                Outcome::Refused(e) if e.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {
-                    return Err(KernelError::Missing {
-                        what: "dummy interfaces".to_owned(),
-                        hint: "run `modprobe dummy` or use a kernel with CONFIG_DUMMY".to_owned(),
-                    });
-                }
-                outcome => outcome
-                    .error(|| format!("create {LINK}"))
-                    .map_or(Ok(()), Err)?,
-            }
+            self.create(LinkAttribute::IfName(LINK.to_owned()))?;
             self.find().await?;
         }
         let Some(index) = self.index else {
             return Ok(());
         };
         self.adopt(index, raised).await
+    }
+
+    /// Checks that `kube-ipvs0` exists or could be created. No interface appears, not even briefly, because Calico would restart.
+    pub(crate) async fn check(&mut self) -> Result<(), KernelError> {
+        if self.find().await?.is_some() {
+            return Ok(());
+        }
+        // The kernel loads the driver, which then rejects this MAC address (`dummy_validate`).
+        match self.create(LinkAttribute::Address(vec![0; 6])) {
+            Err(KernelError::Refused { source, .. }) if source.kind() == AddrNotAvailable => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Creates a dummy interface with this attribute, or brings an existing one up.
+    fn create(&mut self, attribute: LinkAttribute) -> Result<(), KernelError> {
+        let mut message = LinkMessage::default();
+        message.header.flags = LinkFlags::Up;
+        message.header.change_mask = LinkFlags::Up;
+        let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Dummy)]);
+        message.attributes = vec![attribute, kind];
+        let request = Request::new(NLM_F_CREATE, RouteNetlinkMessage::NewLink(message));
+        match self.channel.command(request) {
+            Outcome::Refused(e) if e.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {
+                Err(KernelError::Missing {
+                    what: "dummy interfaces".to_owned(),
+                    hint: "run `modprobe dummy`, use a kernel with CONFIG_DUMMY, or use --proxy nftables".to_owned(),
+                })
+            }
+            outcome => outcome.error(|| format!("create {LINK}")).map_or(Ok(()), Err),
+        }
     }
 
     /// Converts the existing addresses on the interface to ferrolb's form. If the interface was just brought up (`raised`), also deletes

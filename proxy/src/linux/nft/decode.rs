@@ -50,6 +50,10 @@ pub(super) const RULE_USERDATA: u16 = 7;
 const EXPR_NAME: u16 = 1;
 const EXPR_DATA: u16 = 2;
 const COUNTER_PACKETS: u16 = 2;
+/// `NFTA_IMMEDIATE_DATA`.
+const IMMEDIATE_DATA: u16 = 2;
+/// `NFTA_MATCH_NAME` and `NFTA_TARGET_NAME`, in the rules of iptables-nft.
+const XT_NAME: u16 = 1;
 /// `NFTA_GEN_ID`.
 pub(super) const GEN_ID: u16 = 1;
 /// `NFTA_SET_ELEM_LIST_ELEMENTS`, `NFTA_SET_ELEM_*`.
@@ -152,16 +156,20 @@ fn any_chain(block: &Attributes<'_>) -> Result<Option<DumpedChain>, Malformed> {
     }))
 }
 
-/// Decodes a base chain of any table, if its policy is drop and it filters IP traffic at input, forward or output.
-pub(super) fn strict_chain(payload: &[u8]) -> Result<Option<StrictChain>, Malformed> {
-    let family = match payload.first().copied().map(NetfilterProtoFamily::from) {
-        Some(NetfilterProtoFamily::Inet) => "inet",
-        Some(NetfilterProtoFamily::IPv4) => "ip",
-        Some(NetfilterProtoFamily::IPv6) => "ip6",
+/// A base chain that sees IP traffic at input, forward or output, its table's family, and whether its policy is drop.
+type FilterChain = (StrictChain, NetfilterProtoFamily, bool);
+
+/// Decodes a chain of any table, if it is a [`FilterChain`].
+pub(super) fn filter_chain(payload: &[u8]) -> Result<Option<FilterChain>, Malformed> {
+    let number = NetfilterProtoFamily::from(payload.first().copied().unwrap_or_default());
+    let family = match number {
+        NetfilterProtoFamily::Inet => "inet",
+        NetfilterProtoFamily::IPv4 => "ip",
+        NetfilterProtoFamily::IPv6 => "ip6",
         _ => return Ok(None),
     };
     let block = object(payload)?;
-    let Some(chain) = any_chain(&block)?.filter(|chain| chain.drops) else {
+    let Some(chain) = any_chain(&block)? else {
         return Ok(None);
     };
     let hook = match chain.hook {
@@ -170,13 +178,29 @@ pub(super) fn strict_chain(payload: &[u8]) -> Result<Option<StrictChain>, Malfor
         Some((InetHookNumber::LocalOut, ..)) => HookPoint::Output,
         _ => return Ok(None),
     };
-    Ok(block.text(TABLE).map(|table| StrictChain {
+    let found = block.text(TABLE).map(|table| StrictChain {
         family,
         table: table.to_owned(),
         chain: chain.name,
         hook,
         legacy: false,
-    }))
+    });
+    Ok(found.map(|found| (found, number, chain.drops)))
+}
+
+/// Whether a rule of any table drops or rejects every packet, as the last rule of firewalld's INPUT chain does.
+pub(super) fn denies_all(payload: &[u8]) -> Result<bool, Malformed> {
+    for (_, expression) in object(payload)?.nested(RULE_EXPRESSIONS).flatten() {
+        let data = attributes(expression).nested(EXPR_DATA);
+        let verdict = data.nested(IMMEDIATE_DATA).nested(DATA_VERDICT);
+        match (attributes(expression).text(EXPR_NAME), data.text(XT_NAME)) {
+            (Some("counter" | "log"), _) | (Some("match"), Some("comment")) => {}
+            (Some("reject"), _) | (Some("target"), Some("REJECT")) => return Ok(true),
+            (Some("immediate"), _) => return Ok(verdict.be32(VERDICT_CODE) == Some(NF_DROP)),
+            _ => break,
+        }
+    }
+    Ok(false)
 }
 
 /// A rule in the kernel.

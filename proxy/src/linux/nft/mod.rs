@@ -141,8 +141,11 @@ impl<S: Socket> Nft<S> {
     /// Checks that the kernel would accept the whole table. The transaction is never committed, as with `nft --check`.
     pub(crate) async fn check(&mut self) -> Result<(), KernelError> {
         self.exists().await?;
+        // A running agent may have a table with the real name.
+        let mut table = self.table.clone();
+        table.name = "ferrolb_check";
         let mut all = vec![begin()];
-        all.extend(LoadedRuleset::default().difference(&self.table));
+        all.extend(LoadedRuleset::default().difference(&table));
         let errors = self.channel.batch(&all, all.len() - 1).await?;
         let first = errors.into_iter().min_by_key(|(index, _)| *index);
         first.map_or(Ok(()), |(index, error)| {
@@ -300,7 +303,7 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// The base chains with the policy drop, in all tables.
+    /// The default-deny base chains, in all tables.
     pub(crate) async fn strict_chains(&mut self) -> Result<Vec<StrictChain>, KernelError> {
         read::strict_chains(&mut self.channel).await
     }
@@ -417,7 +420,7 @@ impl<S: Socket> Nft<S> {
 }
 
 /// Converts EINVAL and EOPNOTSUPP to a missing-feature error, because a kernel without nf_tables answers every request with one of them.
-fn unsupported(error: KernelError) -> KernelError {
+pub(crate) fn unsupported(error: KernelError) -> KernelError {
     match error {
         KernelError::Refused { source, .. }
             if matches!(
@@ -427,7 +430,8 @@ fn unsupported(error: KernelError) -> KernelError {
         {
             KernelError::Missing {
                 what: "nf_tables".to_owned(),
-                hint: "load the module nf_tables, or use a kernel with CONFIG_NF_TABLES and CONFIG_NF_TABLES_INET".to_owned(),
+                hint: "keep kube-proxy and let ferrolb only announce, with the Helm value proxy=none (--proxy none). Both datapaths need \
+                       the module nf_tables (CONFIG_NF_TABLES and CONFIG_NF_TABLES_INET)".to_owned(),
             }
         }
         other => other,
@@ -440,7 +444,7 @@ fn rule_refused(message: Option<&Message>, error: io::Error) -> KernelError {
         return KernelError::Missing {
             what: "expression that the nftables rules need".to_owned(),
             hint: "load the modules nft_ct, nft_fib_inet, nft_reject_inet, nft_masq, nft_nat, nft_chain_nat, for --proxy nftables \
-                   nft_numgen and nft_hash, and before Linux 5.17 nft_counter, or use a kernel that has them"
+                   nft_numgen and nft_hash, and before Linux 5.17 nft_counter, or keep kube-proxy (Helm: proxy=none)"
                 .to_owned(),
         };
     }

@@ -11,8 +11,8 @@ use super::super::{KernelError, StrictChain};
 use super::decode::{self, DumpedElement, DumpedRule};
 use super::element::{self, elements};
 use super::present::{LoadedRuleset, counters};
-use super::rule::{Element, ElementKey, SetDef};
-use super::table_id::{TableId, query_all};
+use super::rule::{Element, ElementKey, HookPoint, SetDef};
+use super::table_id::{TableId, TableRef, query_all};
 
 /// The maximum number of attempts to dump a set while the kernel resizes it.
 const MAX_SET_DUMP_TRIES: u32 = 8;
@@ -124,7 +124,7 @@ pub(super) async fn rules<S: Socket>(
     rules.await
 }
 
-/// The base chains with the policy drop, in all tables.
+/// The default-deny base chains, in all tables.
 pub(super) async fn strict_chains<S: Socket>(
     channel: &mut Channel<S>,
 ) -> Result<Vec<StrictChain>, KernelError> {
@@ -132,11 +132,25 @@ pub(super) async fn strict_chains<S: Socket>(
     let request = query_all(NfTablesMessage::GetChain(all));
     let chains = channel.dump(request, Vec::new, |out, kind, payload| {
         if kind == decode::NEW_CHAIN {
-            out.extend(decode::strict_chain(payload)?);
+            out.extend(decode::filter_chain(payload)?);
         }
         Ok(())
     });
-    chains.await
+    let mut strict = Vec::new();
+    for (chain, family, mut denies) in chains.await? {
+        if !denies && chain.hook == HookPoint::Input {
+            let name = &chain.table;
+            let table = TableRef { family, name };
+            let request = table.query(NfTablesMessage::GetRule(table.rules(Some(&chain.chain))));
+            let rules = channel.dump(request, bool::default, |denies, _, payload| {
+                *denies |= decode::denies_all(payload)?;
+                Ok(())
+            });
+            denies = rules.await?;
+        }
+        strict.extend(denies.then_some(chain));
+    }
+    Ok(strict)
 }
 
 /// Reads the elements of a set. `chains` lists the chain names that verdicts may have.

@@ -1,6 +1,8 @@
-//! The listening sockets, over sock_diag (`linux/inet_diag.h`; `man 7 sock_diag`).
+//! The listening sockets, over sock_diag (`linux/inet_diag.h`; `man 7 sock_diag`), or from `/proc/net` where its modules are missing.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
@@ -10,7 +12,7 @@ use nix::errno::Errno;
 
 use crate::linux::KernelError;
 use crate::linux::netlink::diag::{self, LISTENING, UNCONNECTED};
-use crate::linux::netlink::{Channel, NetlinkSocket};
+use crate::linux::netlink::{Channel, NetlinkSocket, attr, refused};
 use crate::linux::sysctl::NET;
 use crate::surroundings::Listeners;
 
@@ -32,10 +34,9 @@ impl Sockets {
                 _ => LISTENING,
             };
             let found = match diag::list(channel, protocol.number(), states, |_| true).await {
-                // If SCTP is not loaded, it has no sockets.
-                Err(KernelError::Refused { source, .. })
-                    if protocol == Protocol::Sctp && is_absent(&source) =>
-                {
+                Err(KernelError::Refused { source, .. }) if is_absent(&source) => {
+                    read_proc(protocol, &mut listeners)
+                        .map_err(|e| refused("read /proc/net", e))?;
                     continue;
                 }
                 found => found?,
@@ -46,6 +47,42 @@ impl Sockets {
         }
         Ok(listeners)
     }
+}
+
+/// Adds the listening sockets in `/proc/net` (proc_net(5)). The files omit `IPV6_V6ONLY`, so a socket on `::` counts for IPv4 too.
+fn read_proc(protocol: Protocol, listeners: &mut Listeners) -> io::Result<()> {
+    let (name, listening) = match protocol {
+        Protocol::Tcp => ("tcp", "0A"),
+        Protocol::Udp => ("udp", "07"),
+        // If SCTP is not loaded, it has no sockets.
+        Protocol::Sctp => return Ok(()),
+    };
+    let open = |suffix| File::open(format!("/proc/thread-self/net/{name}{suffix}"));
+    // The second file is missing without IPv6.
+    for file in [open("")?].into_iter().chain(open("6")) {
+        for line in BufReader::new(file).lines().skip(1) {
+            match listener(&line?, listening) {
+                Some(local) => listeners.add(local, protocol, false),
+                // Listeners come first, so the connections need not be read.
+                None if protocol == Protocol::Tcp => break,
+                None => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The local address in a line of `/proc/net`, if the socket is in `state`. An IP is printed as 32-bit words in host byte order.
+fn listener(line: &str, state: &str) -> Option<SocketAddr> {
+    let mut fields = line.split_whitespace();
+    let (ip, port) = fields.nth(1)?.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..ip.len()).step_by(8) {
+        let word = u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    let local = SocketAddr::new(attr::address(&bytes)?, u16::from_str_radix(port, 16).ok()?);
+    (fields.nth(1)? == state).then_some(local)
 }
 
 /// The ephemeral port range, `net.ipv4.ip_local_port_range`, which applies to IPv6 too. If the sysctl is unreadable: Linux's default
@@ -71,8 +108,6 @@ fn is_absent(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-    use std::net::SocketAddr;
-
     use super::*;
 
     #[tokio::test]
@@ -82,9 +117,7 @@ mod tests {
         let tcp = ports.find_map(|port| std::net::TcpListener::bind(("127.0.0.1", port)).ok());
         let udp = ports.find_map(|port| std::net::UdpSocket::bind(("127.0.0.1", port)).ok());
         let (tcp, udp) = (tcp.unwrap(), udp.unwrap());
-        let found = Sockets::default().read().await;
-        let found =
-            found.expect("sock_diag answers, given CONFIG_INET_DIAG and CONFIG_INET_UDP_DIAG");
+        let found = Sockets::default().read().await.unwrap();
         let (tcp, udp) = (tcp.local_addr().unwrap(), udp.local_addr().unwrap());
         assert!(found.has(tcp, Protocol::Tcp));
         assert!(found.has(udp, Protocol::Udp));
