@@ -10,7 +10,7 @@ use ferrolb_api::problem::{Consequence, Problem, list};
 use ferrolb_api::reason::Reason;
 use ferrolb_controller::pool::eligible::unknown_namespace;
 use ferrolb_controller::{Assignments, Settings, State, desired};
-use ferrolb_source::decode::METALLB_NAMESPACE;
+use ferrolb_source::decode::{self, METALLB_NAMESPACE};
 use ferrolb_source::proxy_config::is_about_another_mode;
 use serde::Serialize;
 
@@ -26,9 +26,10 @@ Examples:
   kubectl kustomize . | ferrolb validate -
 
 It reads every kind that a node reads, and MetalLB's and kube-proxy's
-configuration. Other kinds are left alone. If PATH has a pool, it also gives
-the Services their addresses as a node would, and names those that get none. It
-asks no cluster and no network, so it does not know what others already have.
+configuration. For Helm, Kustomize and similar files, it says what to check
+instead. If PATH has a pool, it also gives the Services their addresses as a
+node would, and names those that get none. It asks no cluster and no network,
+so it does not know what others already have.
 
 Exit codes: 0 no problem, 1 there are problems or PATH cannot be read, 2 a
 mistake in the arguments.";
@@ -44,7 +45,7 @@ pub(crate) struct ValidateArgs {
     filename: Vec<PathBuf>,
 
     /// What serves the traffic on the nodes that read it
-    #[arg(long, value_enum, default_value = "ipvs")]
+    #[arg(long, value_enum, default_value = "auto")]
     proxy: Proxy,
 
     /// Output format
@@ -58,23 +59,30 @@ struct Report {
     /// How many objects are read and valid, perhaps except for single fields.
     objects: usize,
     problems: Vec<Problem>,
-    /// Findings that are problems only if the cluster has no further objects.
+    /// Findings that may be harmless, and do not affect the exit code.
     notes: Vec<Problem>,
 }
 
 pub(crate) fn main(args: &ValidateArgs) -> Result<(), Error> {
     let paths = [&args.paths[..], &args.filename].concat();
-    let batch = ferrolb_source::files::once::read_all(&paths).map_err(Error::failed)?;
-    let mut report = report(batch);
-    if args.proxy.mode().allows_nftables() {
-        report.problems.retain(|p| !is_about_another_mode(p));
-    }
+    let mut notes = Vec::new();
+    let batch = ferrolb_source::files::once::read_each(&paths, |origin, value| {
+        notes.extend(decode::notes(&value).map(|note| note.at(origin)));
+    });
+    let mut report = report(batch.map_err(Error::failed)?, notes);
+    // kubeadm writes `mode: ""` and `strictARP: false` by default, and neither needs a change.
+    report.problems.retain(|p| {
+        let is_default = p.field == "ipvs.strictARP" && p.message().starts_with("false is ignored");
+        !is_default && (args.proxy == Proxy::Ipvs || !is_about_another_mode(p))
+    });
     let encoded = encode(&report, args.output)?;
     let for_people = encoded.is_none();
     let lines = || report.problems.iter().map(|p| format!("{p}\n")).collect();
     print(encoded.unwrap_or_else(lines).as_bytes())?;
     for note in report.notes.iter().filter(|_| for_people) {
-        crate::log::complain(format!("note: {note}, unless the cluster has one already"));
+        let is_pool = note.subject.kind() == Some(Kind::IpAddressPool);
+        let unless = is_pool.then_some(", unless the cluster has one already");
+        crate::log::complain(format!("note: {note}{}", unless.unwrap_or_default()));
     }
     let objects = match report.objects {
         0 => "no valid object of a kind that ferrolb reads".to_owned(),
@@ -91,9 +99,8 @@ fn count(n: usize, what: &str) -> String {
     format!("{n} {what}{}", if n == 1 { "" } else { "s" })
 }
 
-fn report(batch: Batch) -> Report {
+fn report(batch: Batch, mut notes: Vec<Problem>) -> Report {
     let mut problems = batch.problems.unwrap_or_default();
-    let mut notes = Vec::new();
     // Without any pool, the pools are somewhere else, and nothing is known about them.
     let is_pool = |change: &Change| match change {
         Change::Upsert(object) => matches!(object.kind(), Kind::IpAddressPool | Kind::LegacyConfig),

@@ -178,3 +178,11 @@ fn a_pool_of_kube_vip_or_cilium_that_cannot_be_converted_is_named_and_left_out()
         );
     }
 }
+
+#[test]
+fn a_pool_with_a_variable_is_left_out_with_the_advice_to_render_it() {
+    let old = FOREIGN.replace("192.0.2.210/29", "${RANGE}");
+    let (output, _, complained) = run(&["migrate", "config"], &old);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(complained.contains("flux envsubst"), "{complained}");
+}

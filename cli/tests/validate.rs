@@ -157,7 +157,7 @@ fn the_projects_own_examples_have_no_problem() {
 #[test]
 fn kube_proxys_nftables_mode_is_valid_for_the_nftables_datapath() {
     let config = "{apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration, mode: nftables}";
-    let (code, said, _) = validate(&["-"], config);
+    let (code, said, _) = validate(&["--proxy=ipvs", "-"], config);
     assert!(
         code == Some(1) && said.contains("--proxy nftables"),
         "{said}"
@@ -238,4 +238,91 @@ fn a_pool_without_any_advertisement_gets_a_note() {
         err.starts_with("note: stdin:1") && err.contains("no L2Advertisement"),
         "{err}"
     );
+}
+
+#[test]
+fn kubeadms_default_proxy_configuration_is_valid_bare_and_in_its_configmap() {
+    let bare = "\
+apiVersion: kubeproxy.config.k8s.io/v1alpha1
+kind: KubeProxyConfiguration
+conntrack: {maxPerCore: null, udpTimeout: 0s}
+ipvs: {excludeCIDRs: null, scheduler: '', strictARP: false, syncPeriod: 0s}
+logging: {flushFrequency: 0, options: {json: {infoBufferSize: '0'}}, verbosity: 0}
+mode: ''
+";
+    let map = format!(
+        "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: kube-proxy}}, data: {{config.conf: {bare:?}}}}}"
+    );
+    for input in [bare, &map] {
+        let valid = (Some(0), "1 valid object, no problem\n".into(), "".into());
+        assert_eq!(validate(&["-"], input), valid);
+        assert_eq!(validate(&["--proxy=none", "-"], input), valid);
+        assert_eq!(validate(&["-"], &input.replace("false", "0.5")).0, Some(1));
+    }
+}
+
+#[test]
+fn an_ignored_annotation_of_kube_vip_or_cilium_is_named_and_its_service_stays_valid() {
+    for (key, code, times) in [
+        ("kube-vip.io/egress", 1, 1),
+        ("kube-vip.io/ips", 1, 1),
+        ("io.cilium/lb-ipam-sharing-permit-different-pods", 1, 1),
+        ("service.cilium.io/src-ranges-policy", 0, 1),
+        ("io.cilium/global-service", 0, 1),
+        ("kube-vip.io/vipHost", 0, 0),
+        ("kube-vip.io/loadbalancerIPs", 0, 0),
+        ("io.cilium/lb-ipam-ips", 0, 0),
+        ("lbipam.cilium.io/sharing-key", 0, 0),
+        ("example.com/egress", 0, 0),
+    ] {
+        let input = format!(
+            "{{apiVersion: v1, kind: Service, metadata: {{name: a, annotations: {{{key}: 192.0.2.1}}}}, spec: {{type: LoadBalancer, ports: [{{port: 80}}]}}}}"
+        );
+        let (got, out, err) = validate(&["-"], &input);
+        let said = out + &err;
+        let named = said.matches(key).count();
+        assert_eq!((got, named), (Some(code), times), "{key}: {said}");
+        assert!(said.contains("1 valid object"), "{said}");
+    }
+}
+
+#[test]
+fn a_file_that_is_not_a_manifest_gets_advice() {
+    let check = |input: &str, code, advice: &str| {
+        let (got, out, err) = validate(&["-"], input);
+        let said = out + &err;
+        let is_it = |line: &&str| line.contains("stdin:1: ") && line.contains(advice);
+        let times = said.lines().filter(is_it).count();
+        assert_eq!((got, times), (Some(code), 1), "{input}: {said}");
+    };
+    for (input, advice) in [
+        ("resources: [pool.yaml]", "kubectl kustomize"),
+        ("[{op: remove, path: /spec}]", "kubectl kustomize"),
+        ("resources: {limits: {cpu: 1}}", "helm template"),
+        ("{apiVersion: v2, name: a, version: 1.0.0}", "helm template"),
+        ("address-pools: []", "create configmap"),
+        ("configInline: {address-pools: []}", "create configmap"),
+        ("disable: [servicelb]", "migrate check"),
+        ("{version: v1alpha1, machine: {}}", "migrate check"),
+        ("[{hosts: all}]", "Ansible"),
+        ("{% if bgp %}\na: b\n{% endif %}", "Jinja"),
+        ("{a: b, sops: {mac: c}}", "sops --decrypt"),
+        ("metadata: {name: a}", "say what the object is"),
+        (&SERVICE.replace("80", "'${PORT}'"), "flux envsubst"),
+    ] {
+        check(input, 1, advice);
+    }
+    for (kind, advice) in [
+        ("Kustomization", "kubectl kustomize"),
+        ("HelmRelease, spec: {chart: metallb}", "helm get manifest"),
+        ("ClusterConfiguration", "migrate check"),
+        ("CiliumLoadBalancerIPPool", "migrate config"),
+        ("CiliumL2AnnouncementPolicy", "L2Advertisement"),
+    ] {
+        let input = format!("{{apiVersion: example.com/v1, kind: {kind}}}");
+        check(&input, 0, advice);
+    }
+    let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: kubevip}\ndata:\n  ";
+    check(&format!("{map}cidr-global: a"), 0, "migrate config");
+    assert_eq!(validate(&["-"], &format!("{map}run: echo ${{A}}")).2, "");
 }

@@ -1,7 +1,27 @@
 //! Released items that ferrolb itself does not use. Other modules only re-export them at their released paths.
 
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ferrolb_api::change::Batch;
+use serde_json::Value;
+
 pub use crate::cluster::nodes::MIN_NODES as FEWEST_NODES;
 pub use crate::files::document::{MAX_OBJECTS_PER_FILE as MOST_OBJECTS, Manifest as Found};
+use crate::files::once::read_each;
+
+/// Reads several paths whose objects belong together.
+pub fn read_all(paths: &[PathBuf]) -> io::Result<Batch> {
+    read_each(paths, |_, _| {})
+}
+
+/// Reads a path, and also returns the raw objects of every kind.
+pub fn read_with_values(path: &Path) -> io::Result<(Batch, Vec<Value>)> {
+    let mut values = Vec::new();
+    let batch = read_each(&[path.to_owned()], |_, value| values.push(value))?;
+    values.retain(|value| !value.is_null());
+    Ok((batch, values))
+}
 
 #[doc(hidden)]
 #[deprecated = "it only saved memory, and does nothing now"]

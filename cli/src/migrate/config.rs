@@ -12,7 +12,7 @@ use ferrolb_api::crd::bgp::BgpObject;
 use ferrolb_api::legacy::LegacyConfig;
 use ferrolb_api::object::Object;
 use ferrolb_api::quote::quoted;
-use ferrolb_source::yaml;
+use ferrolb_source::{decode, files::once::read_each, yaml};
 use serde_json::{Value, json};
 
 use super::peering;
@@ -44,9 +44,14 @@ pub(crate) struct ConfigArgs {
 /// Converts the input and prints the resulting custom resources as YAML.
 pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
     let path = args.path.display();
-    let (batch, values) = ferrolb_source::files::once::read_with_values(&args.path)
-        .map_err(|error| Error::Failed(format!("{path}: {error}")))?;
-    for problem in batch.problems.iter().flatten() {
+    let (mut values, mut notes) = (Vec::new(), Vec::new());
+    let batch = read_each(std::slice::from_ref(&args.path), |origin, value| {
+        notes.extend(decode::notes(&value).map(|note| note.at(origin)));
+        values.push(value);
+    });
+    let batch = batch.map_err(Error::failed)?;
+    notes.retain(|note| !note.message().ends_with("with `ferrolb migrate config`"));
+    for problem in batch.problems.iter().flatten().chain(&notes) {
         crate::log::complain(problem.to_string());
     }
     let configs = batch.changes.iter().filter_map(|change| match change {

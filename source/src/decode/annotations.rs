@@ -15,8 +15,8 @@ use ferrolb_api::problem::shown;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::{Family, Labels};
 
-use super::FieldError;
 use super::json::ip;
+use super::{FieldError, foreign};
 
 /// The maximum length of a requested IP list: two IPs in their longest form, a comma and some spaces.
 pub(super) const MAX_ADDRESS_LIST_BYTES: usize = 200;
@@ -26,6 +26,8 @@ const MAX_NAME_BYTES: usize = 253;
 pub(super) const MAX_SHARING_KEY_BYTES: usize = 1024;
 /// The maximum number of unknown annotations reported per object.
 const MAX_UNKNOWN_ANNOTATIONS: usize = 4;
+/// The maximum number of ignored annotations reported per Service. kube-vip defines fewer.
+const MAX_IGNORED_ANNOTATIONS: usize = 32;
 
 /// ferrolb's own annotations of a Service.
 const OWN_NAMES: [&str; 2] = [SCHEDULER, FORWARDING];
@@ -103,6 +105,9 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     request.notes.extend(twice(map));
     request.notes.extend(unknown(map));
     request.notes.extend(unknown_own(map, &OWN_NAMES));
+    let keys = map.keys().filter(|key| foreign::is_for_load_balancer(key));
+    let ignored = keys.filter_map(|key| foreign::warning(key));
+    request.notes.extend(ignored.take(MAX_IGNORED_ANNOTATIONS));
     request
 }
 

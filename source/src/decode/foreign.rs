@@ -1,10 +1,11 @@
 //! Reads kube-vip's and Cilium's annotations for fixed and shared addresses. MetalLB's annotations and `spec.loadBalancerIP` take
-//! precedence.
+//! precedence. Their other annotations are reported and ignored.
 //!
 //! The behaviour follows `pkg/provider` in kube-vip-cloud-provider and `operator/pkg/lbipam` in Cilium.
 
 use std::collections::BTreeMap;
 
+use ferrolb_api::problem::shown;
 use ferrolb_api::sharing::Sharing;
 
 use super::FieldError;
@@ -63,4 +64,39 @@ pub(super) fn add(
         request.annotations.sharing_key = Some(text);
     }
     Ok(())
+}
+
+/// The fix, if `key` is a Service annotation of kube-vip or Cilium that ferrolb ignores. The names are from
+/// `pkg/kubevip/annotations.go` in kube-vip and `pkg/annotation/k8s.go` in Cilium.
+pub fn ignored_annotation(key: &str) -> Option<&'static str> {
+    Some(match key.replace(CILIUM[1], CILIUM[0]).split_once('/')? {
+        ("kube-vip.io", "loadbalancerIPs")
+        | ("lbipam.cilium.io", "ips" | "sharing-key" | "sharing-cross-namespace") => return None,
+        // kube-vip records its own state in these.
+        ("kube-vip.io", "vipHost" | "egress-nftables-table") => return None,
+        ("kube-vip.io", "active-endpoint" | "active-endpoint-ipv6") => return None,
+        ("kube-vip.io", "egress") => "to send from the VIP, keep this Service on kube-vip",
+        ("kube-vip.io", "ignore") => "to exclude a Service, set spec.loadBalancerClass",
+        ("kube-vip.io", "serviceInterface") => "use spec.interfaces of an L2Advertisement",
+        ("kube-vip.io", "loadBalancerIPs") => "write kube-vip.io/loadbalancerIPs",
+        ("kube-vip.io" | "lbipam.cilium.io", _) => "remove it after the migration",
+        ("service.cilium.io", "forwarding-mode") => "use ferrolb.io/forwarding",
+        ("service.cilium.io", "lb-algorithm") => "use ferrolb.io/scheduler",
+        ("service.cilium.io", "src-ranges-policy") => "list only the source ranges to allow",
+        ("service.cilium.io" | "io.cilium", _) => "it works only where Cilium is the proxy",
+        _ => return None,
+    })
+}
+
+/// Whether an ignored annotation is for allocation or announcement. The others are for Cilium's proxy, which may run alongside ferrolb for
+/// good, so they are not a problem in the status.
+pub(super) fn is_for_load_balancer(key: &str) -> bool {
+    key.starts_with(KUBE_VIP) || CILIUM.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// The warning for an ignored annotation.
+pub(super) fn warning(key: &str) -> Option<FieldError> {
+    let message = format!("ferrolb ignores it: {}", ignored_annotation(key)?);
+    let field = format!("metadata.annotations[{}]", shown(key));
+    Some(FieldError::new(field, message))
 }

@@ -14,7 +14,10 @@ use crate::yaml;
 use kinds::{ignored_note, kind, likely};
 pub use list::items;
 use unknown::Unknown;
+#[doc(hidden)]
+pub use {advice::notes, foreign::ignored_annotation};
 
+mod advice;
 pub(crate) mod annotations;
 pub(crate) mod bgp;
 pub(crate) mod duration;
@@ -240,13 +243,13 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
         Decoded::Broken(None, FieldError::new(field, message), Vec::new())
     };
     if !value.is_object() {
-        return broken(
-            "",
-            "this is not a Kubernetes object: write one with apiVersion, kind and metadata".into(),
-        );
+        let usual = "this is not a Kubernetes object: write one with apiVersion, kind and metadata";
+        return broken("", advice::of(value).unwrap_or(usual).into());
     }
     let Some(kind_name) = text(value, "/kind") else {
-        return broken("kind", "is missing: say what the object is".into());
+        let fix = advice::of(value).filter(|_| value.get("metadata").is_none());
+        let fix = fix.unwrap_or("say what the object is");
+        return broken("kind", format!("is missing: {fix}"));
     };
     let Some(api_version) = text(value, "/apiVersion") else {
         return broken(

@@ -20,39 +20,30 @@ pub fn read(path: &Path) -> io::Result<Batch> {
     Ok(batch(scan(path)?.0))
 }
 
-/// Like [`read`], for several paths whose objects belong together. An error names its path.
+/// Like [`read`], for several paths whose objects belong together. Also passes each raw document or list item to `visit`, with its
+/// location. An error names its path.
 #[doc(hidden)]
-pub fn read_all(paths: &[PathBuf]) -> io::Result<Batch> {
+pub fn read_each(paths: &[PathBuf], mut visit: impl FnMut(&str, Value)) -> io::Result<Batch> {
     let mut all = Scan::default();
     for path in paths {
         let named = |error| io::Error::other(format!("{}: {error}", path.display()));
-        let (one, _) = scan(path).map_err(named)?;
+        let (one, mut text) = scan(path).map_err(named)?;
+        for (name, _) in one.files.iter().filter(|(_, read)| !read.misnamed) {
+            let file = Some(Path::new(name)).filter(|file| file.is_file());
+            let text = text.take().or_else(|| content(file?).ok());
+            for (line, document) in split::documents(&text.unwrap_or_default()) {
+                let (mut value, _) = yaml::lenient(document).unwrap_or_default();
+                let origin = format!("{name}:{line}");
+                match decode::items(&mut value) {
+                    Some(items) => items.for_each(|item| visit(&origin, item)),
+                    None => visit(&origin, value),
+                }
+            }
+        }
         all.files.extend(one.files);
         all.problems.extend(one.problems);
     }
     Ok(batch(all))
-}
-
-/// Like [`read`], and also returns the raw objects of every kind. Unreadable input is reported in the batch's problems.
-#[doc(hidden)]
-pub fn read_with_values(path: &Path) -> io::Result<(Batch, Vec<Value>)> {
-    let (scan, text) = scan(path)?;
-    let files = scan.files.iter();
-    let files =
-        files.filter(|(name, read)| text.is_none() && !read.misnamed && Path::new(name).is_file());
-    let mut values = Vec::new();
-    for text in files
-        .flat_map(|(name, _)| content(Path::new(name)))
-        .chain(text.clone())
-    {
-        for (mut value, _) in split::documents(&text).flat_map(|(_, one)| yaml::lenient(one)) {
-            match decode::items(&mut value) {
-                Some(items) => values.extend(items),
-                None => values.push(value),
-            }
-        }
-    }
-    Ok((batch(scan), values))
 }
 
 /// The text of a file, or of a pipe such as a shell's `<(command)`.
@@ -109,3 +100,6 @@ fn batch(scan: Scan) -> Batch {
     batch.problems = Synth::default().apply(batch.clone()).problems;
     batch
 }
+
+#[doc(hidden)]
+pub use crate::compat::{read_all, read_with_values};

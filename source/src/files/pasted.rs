@@ -80,6 +80,8 @@ pub(super) fn cause(document: &str, at: usize) -> Option<(usize, &'static str)> 
             "JSON objects follow each other without a comma: remove it"
         } else if text.starts_with("{{") || line == at && text.contains("{{") {
             "{{ begins a template: render it first, for example with `helm template`"
+        } else if text.trim_start().starts_with("{%") {
+            "{% begins a Jinja template: render it first, for example with Ansible"
         } else if line == at && text.trim_start_matches(' ').starts_with('\t') {
             "this line is indented with a tab: use spaces"
         } else {

@@ -156,7 +156,7 @@ impl Scanner {
             Problem::new(Subject::Input, cause).at(path.clone())
         };
         if !prefix.is_empty() {
-            let text = "a folder within a subfolder is not read: move its files up";
+            let text = "a folder within a subfolder is not read: move its files up, or validate it as a separate path";
             scan.problems.push(misplaced(text.into()));
         } else if self.disk.is_link(full) {
             let text = "a link to a folder is not followed: make it a folder of its own";

@@ -792,7 +792,7 @@ fn the_size_and_number_of_files_are_bounded_and_loops_are_not_followed() {
         "b.yaml: this file cannot be read: it has more than 1000 bytes, split it; nothing in it is used",
         "c.yaml: there are more than 2 files: this one and those after it are not read",
         "loop: a link to a folder is not followed: make it a folder of its own",
-        "x/deeper: a folder within a subfolder is not read: move its files up",
+        "x/deeper: a folder within a subfolder is not read: move its files up, or validate it as a separate path",
     ] {
         assert!(problems.iter().any(|p| p == expected), "{problems:#?}");
     }
