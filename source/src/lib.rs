@@ -22,6 +22,7 @@ pub mod yaml;
 /// Items for ferrolb's other crates. They are unstable, and may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::cluster::endpoints::{knows_api_servers, publish_api_servers};
     pub use crate::cluster::list_watch::WatchGroup;
 }
 

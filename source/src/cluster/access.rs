@@ -2,7 +2,7 @@
 //!
 //! A proxy that replaces kube-proxy cannot reach the API through the ClusterIP that it programs itself. So addresses that need no
 //! proxy come first, in this order: the given kubeconfig, the kubeconfig that the KubeProxyConfiguration names, the given server
-//! (with the credentials of the pod). The environment of the pod comes last.
+//! (with the credentials of the pod). The environment of the pod comes last. A pod also falls back to the other API servers of its cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -15,6 +15,7 @@ use kube::{Client, Config};
 use super::deadline::{Deadlines, Late, Limits};
 use super::requests::Requests;
 use super::transport;
+use super::transport::fallback::Fallbacks;
 use super::transport::forward_proxy::{ForwardProxy, Unusable};
 
 /// A placeholder for an unset `proxy-url`. Without it, `kube` would use `$HTTPS_PROXY` for every server.
@@ -90,7 +91,8 @@ impl Access {
         let requests = Requests::to(host.unwrap_or_default());
         let proxy = proxy(&config).map_err(|error| AccessError::Proxy(error.to_string()))?;
         let deadlines = Deadlines::new(Limits::default(), requests.clone());
-        match transport::client(&config, proxy, deadlines) {
+        let fallbacks = Fallbacks::of(&config, |name| std::env::var(name).ok());
+        match transport::client(&config, proxy, fallbacks, deadlines) {
             Ok(client) => Ok(Connection {
                 client,
                 server,
@@ -186,7 +188,7 @@ fn proxy(config: &Config) -> Result<Option<ForwardProxy>, Unusable> {
 /// Creates a client with a deadline on every request. Only reads that get HTTP 429 are retried, because each daemon has its own backoff.
 pub fn client(config: Config) -> Result<Client, kube::Error> {
     let proxy = proxy(&config).map_err(|error| kube::Error::Service(error.into()))?;
-    transport::client(&config, proxy, Deadlines::default())
+    transport::client(&config, proxy, None, Deadlines::default())
 }
 
 /// The maximum length of an error message, because an unknown server can send a message of any length.
@@ -275,7 +277,7 @@ fn said(status: &Status) -> String {
 }
 
 /// Formats an error with its chain of sources, which are more specific than the error itself.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+pub(super) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {

@@ -3,6 +3,7 @@
 //! | event | action |
 //! |---|---|
 //! | a watch has not delivered its first list | deliver nothing yet (the barrier) |
+//! | an agent is refused a kind in the pool namespace | deliver the other kinds, and report a problem |
 //! | a list begins again (410 Gone, a lost connection) | keep what is known until the list is complete, then apply the difference at once |
 //! | an object cannot be read | keep its last good state and report a problem |
 //! | a watch fails, or its kind no longer exists | remove nothing, for any length of time, and report a problem |
@@ -18,6 +19,9 @@ use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, list};
 use ferrolb_api::refusal::Refusal;
 
 use crate::decode::{Decoded, FieldError};
+
+/// After this many errors, an agent starts without a kind in the pool namespace. A CRD whose conversion webhook is gone fails forever.
+const MAX_POOL_FAILURES: usize = 5;
 
 /// One event of a watch.
 #[derive(Debug)]
@@ -49,6 +53,8 @@ struct Watch {
     /// The list that is currently being received.
     list: Option<BTreeMap<ObjectKey, Box<Decoded>>>,
     ready: bool,
+    /// The errors that count towards `MAX_POOL_FAILURES`.
+    failures: usize,
     /// The watch's current error, if it is failing.
     fault: Option<Refusal>,
     problems: BTreeMap<ObjectKey, Vec<Problem>>,
@@ -62,6 +68,7 @@ pub(super) struct Merge {
     pending: BTreeMap<(Kind, ObjectKey), Option<Object>>,
     problems_changed: bool,
     began: bool,
+    requires_pools: bool,
 }
 
 impl Merge {
@@ -73,6 +80,7 @@ impl Merge {
             partial: BTreeSet::new(),
             list: None,
             ready: false,
+            failures: 0,
             fault: None,
             problems: BTreeMap::new(),
         };
@@ -81,11 +89,20 @@ impl Merge {
             pending: BTreeMap::new(),
             problems_changed: false,
             began: false,
+            requires_pools: false,
         }
+    }
+
+    /// Makes the first batch wait for unreadable pools, which an allocator would mistake for deleted ones.
+    pub(super) fn require_pools(&mut self) {
+        self.requires_pools = true;
     }
 
     /// Applies an event from the watch at index `number`.
     pub(super) fn hear(&mut self, number: usize, news: WatchEvent) {
+        // A starting API server forbids everything until it has loaded the roles, so a refusal counts only after the Services are listed.
+        let has_services = |w: &Watch| w.kind == Kind::Service && w.ready;
+        let may_skip_pools = !self.requires_pools && self.watches.iter().any(has_services);
         let Some(watch) = self.watches.get_mut(number) else {
             return;
         };
@@ -126,6 +143,10 @@ impl Merge {
                 watch.ready |= watch.kind == Kind::Pod && !away(&why);
                 // Traffic does not wait for forbidden BGP kinds either, because the RBAC roles of an earlier version lack them.
                 watch.ready |= watch.kind.is_bgp() && why.lacks_right();
+                if may_skip_pools && is_in_pool_namespace(watch.kind) && !away(&why) {
+                    watch.failures += 1;
+                    watch.ready |= why.lacks_right() || watch.failures >= MAX_POOL_FAILURES;
+                }
                 if !(away(&why) && watch.fault.as_ref().is_some_and(away)) {
                     watch.fault = Some(why);
                 }
@@ -231,6 +252,11 @@ impl Merge {
                 .collect(),
         )
     }
+}
+
+fn is_in_pool_namespace(kind: Kind) -> bool {
+    use Kind::{IpAddressPool, L2Advertisement, LegacyConfig};
+    kind.is_bgp() || matches!(kind, IpAddressPool | L2Advertisement | LegacyConfig)
 }
 
 type Pending = BTreeMap<(Kind, ObjectKey), Option<Object>>;

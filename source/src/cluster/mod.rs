@@ -7,6 +7,7 @@
 pub mod access;
 pub mod api_server;
 mod deadline;
+pub(crate) mod endpoints;
 mod l2_status;
 pub(crate) mod list_watch;
 mod merge;
@@ -82,10 +83,13 @@ pub struct ClusterSource {
 impl ClusterSource {
     /// Starts watching. Needs a tokio runtime.
     pub fn new(client: &Client, settings: &Settings) -> Self {
-        Self::of_agent(client, settings, None)
+        let mut source = Self::of_agent(client, settings, None);
+        source.merge.require_pools();
+        source
     }
 
-    /// Like `new`, for an agent, which in a large cluster follows a digest instead of watching all [`nodes`].
+    /// Like `new`, for an agent, which in a large cluster follows a digest instead of watching all [`nodes`]. The first batch does
+    /// not wait for MetalLB objects that the API server refuses to list, because ClusterIPs do not depend on them.
     pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
         let (tell, news) = mpsc::channel(QUEUE_CAPACITY);
         let mut watches = JoinSet::new();

@@ -413,3 +413,31 @@ fn requests_use_the_plural_names_of_the_crds() {
         assert_eq!(names["plural"], resource.plural);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_starts_without_a_refused_kind_of_metallb_and_a_controller_waits() {
+    for (resource, code, seconds) in [
+        ("ipaddresspools", 403, 0..3),
+        ("l2advertisements", 403, 0..3),
+        ("configmaps", 403, 0..3),
+        ("bgppeers", 500, 3..30),
+    ] {
+        let (server, settings) = (Server::default(), Settings::default());
+        server.refuse(resource, Some(code));
+        let mut agent = ClusterSource::of_agent(&server.client(), &settings, None);
+        let took = start(&mut agent).await.unwrap();
+        assert!(seconds.contains(&took.as_secs()), "{resource}: {took:?}");
+        let mut controller = ClusterSource::new(&server.client(), &settings);
+        assert_eq!(start(&mut controller).await, None, "{resource}");
+    }
+}
+
+#[test]
+fn an_agent_waits_for_pools_that_were_forbidden_only_while_the_api_server_started() {
+    let mut merge = Merge::new([Kind::Service, Kind::IpAddressPool]);
+    merge.hear(1, forbidden());
+    list(&mut merge, &["a"]);
+    assert_eq!(merge.take(), None);
+    merge.hear(1, forbidden());
+    assert_eq!(merge.take().unwrap().problems.unwrap().len(), 1);
+}

@@ -6,6 +6,7 @@
 //! its connection, so the next request does not block on it.
 
 mod dial;
+pub(super) mod fallback;
 pub(super) mod forward_proxy;
 mod retry;
 pub(crate) mod tls;
@@ -21,6 +22,7 @@ use tower::{BoxError, ServiceBuilder, service_fn};
 use tracing::debug;
 
 use self::dial::Dialer;
+use self::fallback::Fallbacks;
 use self::forward_proxy::ForwardProxy;
 use super::deadline::{Deadlines, is_watch};
 use super::list_watch::is_verification;
@@ -38,10 +40,12 @@ const CONNECTION_WINDOW: u32 = 32 * WATCH_WINDOW;
 pub(super) fn client(
     config: &Config,
     proxy: Option<ForwardProxy>,
+    fallbacks: Option<Fallbacks>,
     deadlines: Deadlines,
 ) -> Result<Client, kube::Error> {
     let dialer = Dialer::new(tls::settings(config)?, tls::server_name(config)?, proxy);
-    let connector = |dialer: Dialer| service_fn(move |uri| dialer.clone().connect(uri));
+    let connector =
+        |dialer: Dialer| service_fn(move |uri| dialer.clone().connect_any(uri, fallbacks));
     let watches = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .pool_idle_timeout(None)

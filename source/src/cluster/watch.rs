@@ -199,7 +199,9 @@ async fn pass_on(
                 if !matches!(event, Event::Init) {
                     unknown = None;
                 }
-                news(event)
+                let news = news(event);
+                super::endpoints::learn(&news);
+                news
             }
             Err(error) => {
                 failing = true;
@@ -263,6 +265,15 @@ impl Resource {
     pub(super) fn nodes() -> Self {
         let resource = api_resource(CORE, "Node");
         Self::new(Kind::Node, resource, &Settings::default())
+    }
+
+    /// The resource for the EndpointSlice that the API servers maintain.
+    pub(super) fn api_servers() -> Self {
+        let resource = api_resource(DISCOVERY, "EndpointSlice");
+        Self {
+            namespace: Some("default".to_owned()),
+            ..Self::new(Kind::EndpointSlice, resource, &Settings::default()).named("kubernetes")
+        }
     }
 
     /// Limits the watch to the object with this name.

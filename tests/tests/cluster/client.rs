@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -11,10 +11,13 @@ use ferrolb_api::change::Change;
 use ferrolb_source::Source;
 use ferrolb_source::cluster::access::Access;
 use ferrolb_source::cluster::{ClusterSource, Settings};
+use ferrolb_tests::cluster::NAMESPACE;
 use ferrolb_tests::late::Lateness;
 use ferrolb_tests::paths::ferrolb;
 use ferrolb_tests::plane::User;
+use ferrolb_tests::wait;
 
+use crate::controller::{SOON, apply, installed, service};
 use crate::{needs, shared};
 
 /// Moves bytes both ways, and drops them when `is_lost` says so.
@@ -158,4 +161,57 @@ fn commands_use_https_proxy_as_kubectl_does() {
     assert_eq!(head[0], "CONNECT kubernetes.default.svc:6443 HTTP/1.1");
     let credentials = "Proxy-Authorization: Basic bWU6c2VjcmV0".to_owned();
     assert!(head.contains(&credentials), "{head:?}");
+}
+
+#[test]
+fn a_controller_starts_from_the_published_api_servers_and_fails_over_to_one_that_joined_later() {
+    needs!(
+        "a_controller_starts_from_the_published_api_servers_and_fails_over_to_one_that_joined_later"
+    );
+    let plane = installed();
+    // An EndpointSlice cannot hold a loopback IP, so a forward proxy stands in for the network. Only one API server is up at a time.
+    let (server, up) = (plane.server(), Arc::new(AtomicUsize::new(1)));
+    let seen = Arc::clone(&up);
+    let proxy = listen(move |mut near| {
+        let lines = BufReader::new(&near).lines().map_while(Result::ok);
+        let head: String = lines.take_while(|line| !line.is_empty()).collect();
+        let (host, seen) = (seen.load(Ordering::Relaxed), Arc::clone(&seen));
+        if head.starts_with(&format!("CONNECT 192.0.2.{host}:6443 ")) {
+            let _ = near.write_all(b"HTTP/1.1 200 OK\r\n\r\n");
+            join(near, server, move || seen.load(Ordering::Relaxed) != host);
+        }
+    });
+    let endpoints = r#"{"endpoints": [{"addresses": ["192.0.2.1"]}, {"addresses": ["192.0.2.2"]}], "ports": [{"name": "https", "port": 6443}]}"#;
+    plane.kubectl(&["patch", "endpointslice/kubernetes", "-p", endpoints]);
+    let dead = ([192, 0, 2, 9], 6443).into();
+    let mut command = Command::new(ferrolb());
+    command.args(["controller", "--kubeconfig"]);
+    command.arg(plane.service_account_kubeconfig(NAMESPACE, "controller", dead));
+    command.env_clear().env("POD_NAMESPACE", NAMESPACE);
+    command.env("HTTPS_PROXY", proxy.to_string());
+    command.env("FERROLB_API_SERVERS", "192.0.2.1:6443");
+    let _controller = Running(command.spawn().unwrap());
+    let shows = |path: &str, field: &str, expected: &str| {
+        wait::expect(expected, 2 * SOON, || {
+            let object = plane.get(&format!("/api/v1/namespaces/{path}"))?;
+            let is_shown = object.pointer(field).is_some_and(|value| value == expected);
+            is_shown.then_some(()).ok_or(object.to_string())
+        });
+    };
+    let map = format!("{NAMESPACE}/configmaps/ferrolb-api-servers");
+    shows(&map, "/data/endpoints", "192.0.2.1:6443,192.0.2.2:6443");
+    up.store(2, Ordering::Relaxed);
+    apply(&plane, "web.yaml", &service("web"));
+    let ip = "/status/loadBalancer/ingress/0/ip";
+    shows("default/services/web", ip, "192.0.2.10");
+}
+
+/// A process that is killed when the test ends.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }

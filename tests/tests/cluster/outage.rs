@@ -9,6 +9,7 @@ use ferrolb_tests::timers::FINAL_FAILOVER;
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
+use crate::controller::{Controller, apply, installed, service};
 use crate::needs;
 use crate::story::{SOON, Story};
 
@@ -133,4 +134,58 @@ fn without_the_api_server_a_dead_node_is_replaced_and_one_that_restarts_announce
         let macs = arp(&story.cluster.client.netns, WEB);
         (macs.len() == 1 && macs != its).then_some(()).ok_or(macs)
     });
+}
+
+#[test]
+fn without_roles_in_the_pool_namespace_an_agent_starts_and_no_service_loses_its_ip() {
+    needs!("without_roles_in_the_pool_namespace_an_agent_starts_and_no_service_loses_its_ip");
+    let mut story = Story::begin();
+    let (victim, setup) = (story.is_answered(WEB), story.cluster.setup.clone());
+    story.kubectl(&["-n", "metallb-system", "delete", "roles", "--all"]);
+    story.cluster.api.as_mut().unwrap().controller = None;
+    story.cluster.start_controller();
+    story.cluster.node_mut(&victim).drop_agent();
+    story.cluster.node_mut(&victim).start_agent(&setup);
+    let runs = |is_refused: bool| {
+        wait::expect("the agent has its Services", SOON, || {
+            let status = story.cluster.node(&victim).status(&setup)?;
+            let problems = status["problems"].to_string();
+            let is_right = status["services"].to_string().contains("web-svc-lb")
+                && problems.contains("not allowed to list and watch") == is_refused;
+            is_right.then_some(()).ok_or(status.to_string())
+        });
+    };
+    runs(true);
+    let own = [mac(story.cluster.node(&victim).netns(), "eth0")];
+    wait::expect("a node that has the pools answers", SOON, || {
+        let macs = arp(&story.cluster.client.netns, WEB);
+        (macs.len() == 1 && macs != own).then_some(()).ok_or(macs)
+    });
+    story.has_addresses();
+    story.plane.install();
+    runs(false);
+    story.create("later");
+    story.is_answered(Ipv4Addr::new(172, 17, 255, 4));
+    story.has_addresses();
+}
+
+#[test]
+fn a_controller_that_starts_without_the_pool_crd_keeps_assigned_and_requested_ips() {
+    needs!("a_controller_that_starts_without_the_pool_crd_keeps_assigned_and_requested_ips");
+    let plane = installed();
+    let controller = Controller::start(&plane, "controller");
+    let pinned = service("pinned").replace("ports:", "loadBalancerIP: 192.0.2.15, ports:");
+    apply(&plane, "both.yaml", &(pinned + "---\n" + &service("web")));
+    let have_ips = || {
+        let ips = plane.kubectl(&["get", "svc", "-o=jsonpath={..ingress[*].ip}"]);
+        ips.trim() == "192.0.2.15 192.0.2.10"
+    };
+    wait::until("both Services have IPs", SOON, have_ips);
+    drop(controller);
+    plane.kubectl(&["delete", "crd", "ipaddresspools.metallb.io"]);
+    let controller = Controller::start(&plane, "controller");
+    wait::until("the controller starts", 2 * SOON, || {
+        controller.log().contains("adopted=2")
+    });
+    wait::holds("the IPs stay", Duration::from_secs(3), have_ips).unwrap();
 }

@@ -93,7 +93,7 @@ async fn counted(manner: Manner, limits: Limits, requests: Requests) -> Client {
         }
     });
     let config = Config::new(url.parse().unwrap());
-    transport::client(&config, None, Deadlines::new(limits, requests)).unwrap()
+    transport::client(&config, None, None, Deadlines::new(limits, requests)).unwrap()
 }
 
 const SHORT: Duration = Duration::from_millis(200);

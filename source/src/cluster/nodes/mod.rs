@@ -34,13 +34,13 @@ pub const MIN_NODES: usize = 32;
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A watch that ends when it is dropped.
-struct Watch {
+pub(super) struct Watch {
     news: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
     _task: JoinSet<()>,
 }
 
 impl Watch {
-    fn start(client: &Client, group: &WatchGroup, resource: Resource) -> Self {
+    pub(super) fn start(client: &Client, group: &WatchGroup, resource: Resource) -> Self {
         let (tell, news) = mpsc::channel(1);
         let mut task = JoinSet::new();
         task.spawn(watch::follow(
@@ -53,7 +53,7 @@ impl Watch {
         Self { news, _task: task }
     }
 
-    async fn next(&mut self) -> Option<Vec<WatchEvent>> {
+    pub(super) async fn next(&mut self) -> Option<Vec<WatchEvent>> {
         Some(self.news.recv().await?.1)
     }
 }

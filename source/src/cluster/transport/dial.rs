@@ -1,4 +1,4 @@
-//! Connects to the API server, directly or through a proxy, by racing all resolved IPs (Happy Eyeballs, RFC 8305).
+//! Connects to the API server, directly or through a proxy, by racing all resolved IPs and the fallbacks (Happy Eyeballs, RFC 8305).
 
 use std::future::{Future, ready};
 use std::io;
@@ -7,11 +7,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_api::random;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Uri;
 use hyper::rt::{Read, Write};
-use hyper_rustls::{HttpsConnector, ResolveServerName};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, ResolveServerName};
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
@@ -22,8 +23,13 @@ use tokio::time::{sleep, timeout};
 use tower::util::BoxService;
 use tower::{BoxError, Service, service_fn};
 
+use super::fallback::Fallbacks;
 use super::forward_proxy::{ForwardProxy, Protocol, host_and_port};
+use crate::cluster::access::chain;
+use crate::cluster::endpoints;
 
+/// The name that the certificate of a fallback must have. An API server's certificate need not include its endpoint's IP.
+const SERVICE_NAME: &str = "kubernetes.default.svc";
 /// The connection timeout, including DNS resolution and handshakes.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// How long an attempt runs alone before the next address is tried too.
@@ -81,8 +87,28 @@ impl Dialer {
         other
     }
 
+    /// Connects to the server of this URL or to a fallback, whichever completes its handshake first.
+    pub(super) fn connect_any(self, server: Uri, fallbacks: Option<Fallbacks>) -> Connecting {
+        let Some(fallbacks) = fallbacks else {
+            return self.connect(server);
+        };
+        let order = fallbacks.order(endpoints::known().ordered(random::number() as usize));
+        Box::pin(first(order, move |fallback| match fallback {
+            None => self.clone().connect(server.clone()),
+            Some(address) => Box::pin(self.clone().fall_back(address)),
+        }))
+    }
+
+    async fn fall_back(mut self, address: SocketAddr) -> Result<Stream, BoxError> {
+        let server: Uri = format!("https://{address}").parse()?;
+        self.server_name = Arc::new(FixedServerNameResolver::new(SERVICE_NAME.try_into()?));
+        self.proxy.take_if(|proxy| !proxy.applies_to(&server));
+        let opened = self.connect(server).await;
+        opened.map_err(|error| format!("{address}: {}", chain(&*error)).into())
+    }
+
     /// Connects to the server of this URL.
-    pub(super) fn connect(self, server: Uri) -> Connecting {
+    fn connect(self, server: Uri) -> Connecting {
         Box::pin(async move {
             let peer = self.proxy.as_ref().map_or(&server, ForwardProxy::url);
             let opened = timeout(CONNECT_LIMIT, async {
@@ -158,9 +184,9 @@ async fn tcp(address: SocketAddr) -> io::Result<TcpStream> {
 
 /// Races connection attempts and returns the first success, or the first error if all fail. The next attempt starts
 /// after a failure or after `HEAD_START`.
-async fn first<T, F: Future<Output = Result<T, BoxError>>>(
-    addresses: Vec<SocketAddr>,
-    attempt: impl Fn(SocketAddr) -> F,
+async fn first<A, T, F: Future<Output = Result<T, BoxError>>>(
+    addresses: Vec<A>,
+    attempt: impl Fn(A) -> F,
 ) -> Result<T, BoxError> {
     let mut waiting = addresses.into_iter();
     let (mut running, mut failure) = (FuturesUnordered::new(), None);

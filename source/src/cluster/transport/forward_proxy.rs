@@ -80,6 +80,12 @@ impl ForwardProxy {
         Ok(Self { intercept, setting })
     }
 
+    /// Whether the proxy also applies to another address of the API server, which `NO_PROXY` may exempt.
+    pub(super) fn applies_to(&self, server: &Uri) -> bool {
+        let chosen = Self::choose(server, None, |name| std::env::var(name).ok());
+        self.setting == OF_KUBECONFIG || !matches!(chosen, Ok(None))
+    }
+
     /// The proxy's URL, without credentials.
     pub(super) fn url(&self) -> &Uri {
         self.intercept.uri()
