@@ -80,10 +80,10 @@ impl Event {
     /// The event for a completed status write, if it changed or cleared the VIPs.
     pub(super) fn written(write: &Write, outcome: Option<&Outcome>) -> Option<Self> {
         let (kind, note) = if write.addresses.is_empty() {
-            let why = outcome.map(|o| o.message.as_str());
+            let why = outcome.map(|o| &*o.message).filter(|why| !why.is_empty());
             (
                 EventKind::Cleared,
-                why.unwrap_or("the Service has no load-balancer address")
+                why.unwrap_or("the Service no longer needs a load-balancer IP")
                     .to_owned(),
             )
         } else if write.addresses != write.before {

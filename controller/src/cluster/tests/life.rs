@@ -159,7 +159,10 @@ async fn a_service_that_becomes_plain_loses_address_and_annotation_and_another_m
     harness.apply(service("a/1").cluster_only()).await;
     assert_eq!(harness.server().shows("a/1"), "");
     assert_eq!(harness.server().noted("a/1"), None);
-    assert!(harness.reported()[0].starts_with("a/1 ClearAssignment: "));
+    assert_eq!(
+        harness.reported()[0],
+        "a/1 ClearAssignment: the Service no longer needs a load-balancer IP"
+    );
     harness.apply(service("a/2")).await;
     assert_eq!(harness.server().shows("a/2"), "172.17.255.1");
     assert_eq!(harness.writes().len(), 3);
