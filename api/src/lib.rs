@@ -45,6 +45,7 @@ pub mod scheduler;
 pub mod sharing;
 pub mod small_set;
 pub mod state_file;
+mod status_manager;
 pub mod traffic;
 pub mod view;
 pub mod wait;
@@ -64,6 +65,9 @@ pub mod internal {
     pub use crate::ip::{ip_bits, ip_octets};
     pub use crate::peers::{
         PathProbe, Peer, PeerFeed, PeerSource, PeerState, Peers, peer_channels,
+    };
+    pub use crate::status_manager::{
+        FOREIGN_CLASS, OWN_MANAGER, STATUS_MANAGER, UNKNOWN_MANAGER, set_status_manager,
     };
 }
 

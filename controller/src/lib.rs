@@ -25,10 +25,12 @@ pub mod testing;
 /// Items for ferrolb's other crates. Unstable: they may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::cluster::foreign::ForeignStatuses;
     pub use crate::cluster::problem_board::{
         ProblemBoard, ProblemSlot, ReportingLease, STARTUP_GRACE,
     };
     pub use crate::cluster::report::{
         REPORT, ReportedProblem, decode_list, decode_report, encode_report,
     };
+    pub use crate::cluster::run::run_controller;
 }

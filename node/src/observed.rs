@@ -18,6 +18,7 @@ use ferrolb_api::delta::Delta;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::Problem;
 use ferrolb_api::problem::list::{lines, news, only_in};
+use ferrolb_api::quote::quoted;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
@@ -25,6 +26,7 @@ use ferrolb_controller::Outcome;
 use ferrolb_controller::allocator::Allocator;
 use ferrolb_controller::assignment::{Assignment, Assignments};
 use ferrolb_controller::cluster::{assignments, lease, shown};
+use ferrolb_controller::internal::ForeignStatuses;
 use ferrolb_controller::state::{Dirty, Settings, State};
 use ferrolb_speaker::snapshot::{Address, Reserved};
 use tokio::sync::watch;
@@ -36,7 +38,7 @@ use crate::agreement::table::Name;
 use crate::authority::{Allocation, Authority, Effects};
 use crate::coexist::launch::NO_CLASS;
 use crate::lan_owners::LanOwners;
-use crate::report::model::PoolUsage;
+use crate::report::model::{FOREIGN_PREFIX, PoolUsage};
 use crate::report::pools;
 
 /// The `Authority` that reads IP assignments from the API server.
@@ -50,6 +52,8 @@ pub struct Observed {
     /// The first batch has arrived.
     began: bool,
     strays: StrayAddresses,
+    foreign: ForeignStatuses,
+    keeps_foreign: watch::Receiver<bool>,
     /// The name of this node. Empty in a read-only client such as the CLI.
     me: String,
     /// The uid of this node's Node object. If that object is gone, the uid is kept until there is a new one: objects that the old
@@ -70,6 +74,8 @@ impl Observed {
             problems: Vec::new(),
             began: false,
             strays: StrayAddresses::default(),
+            foreign: ForeignStatuses::default(),
+            keeps_foreign: watch::channel(false).1,
             me: String::new(),
             node_uid: None,
             lan_owners: LanOwners::default(),
@@ -86,6 +92,14 @@ impl Observed {
     /// Sets the channel on which detected IP conflicts are published for the controller.
     pub fn telling(mut self, tell: watch::Sender<lease::ReportedOwners>) -> Self {
         self.tell = tell;
+        self
+    }
+
+    /// While `keeps_foreign` is true, serves the IPs that another controller wrote to a Service's status, even outside the pools.
+    #[doc(hidden)]
+    pub fn keeping_foreign(mut self, keeps_foreign: watch::Receiver<bool>) -> Self {
+        self.foreign.are_kept = *keeps_foreign.borrow();
+        self.keeps_foreign = keeps_foreign;
         self
     }
 
@@ -194,9 +208,17 @@ impl Observed {
         let pools = self.state.pools();
         let pool = service.vips().find_map(|ip| pools.containing(ip));
         let balancer = service.balancer(self.state.settings().class.as_deref());
+        let foreign = self.foreign.manager(&service.key).map(|manager| {
+            format!(
+                "{FOREIGN_PREFIX} (field manager {}): `ferrolb migrate apply` takes over",
+                quoted(manager)
+            )
+        });
+        let is_pool_deleted = service.vips().any(|ip| self.state.offered(ip).is_none())
+            && matches!(&service.allocated_from, Some(name) if pools.get(name).is_none());
         let (reason, message) = match outcome {
             _ if balancer == Balancer::None => (Reason::NotLoadBalancer, String::new()),
-            _ if balancer == Balancer::Other => (Reason::OtherClass, String::new()),
+            _ if balancer == Balancer::Other => (Reason::OtherClass, foreign.unwrap_or_default()),
             _ if let Some(ip) = self.strays.withheld(service) => (
                 Reason::OutsidePools,
                 format!(
@@ -204,7 +226,9 @@ impl Observed {
                      `ferrolb controller`, which corrects the status"
                 ),
             ),
-            _ if !service.ingress.is_empty() => (Reason::Allocated, String::new()),
+            // Only running agents remember a deleted pool, so the VIP works until they restart.
+            Some(why) if is_pool_deleted && why.is_problem() => (why.reason, why.message.clone()),
+            _ if !service.ingress.is_empty() => (Reason::Allocated, foreign.unwrap_or_default()),
             Some(outcome) if outcome.is_problem() => (outcome.reason, outcome.message.clone()),
             _ => (
                 Reason::NotSettled,
@@ -234,6 +258,8 @@ impl Observed {
 impl Authority for Observed {
     fn source(&mut self, mut batch: Batch, now: Instant) -> Effects {
         self.allocator.advance(now);
+        let class = self.state.settings().class.as_deref();
+        self.foreign.hide(&mut batch.changes, class, true);
         if let Some(problems) = batch.problems {
             self.state.set_unreadable(&problems);
             self.tell(problems);
@@ -301,6 +327,14 @@ impl Authority for Observed {
             self.follow(&[]);
         }
         self.find(now);
+        let keeps = *self.keeps_foreign.borrow();
+        if std::mem::replace(&mut self.foreign.are_kept, keeps) != keeps && self.began {
+            let batch = Batch {
+                changes: self.foreign.originals(),
+                ..Batch::default()
+            };
+            return self.source(batch, now);
+        }
         Effects::default()
     }
 

@@ -14,6 +14,7 @@ use ipnet::IpNet;
 
 use crate::counts::uncount;
 use crate::crd::{AddressRange, IpAddressPool};
+use crate::status_manager::FOREIGN_CLASS;
 use crate::view::service::Balancer;
 use crate::view::{EndpointSlice, Node, Pod, Service};
 use crate::{Family, ObjectKey};
@@ -194,7 +195,10 @@ impl Ownership {
         class: Option<&str>,
     ) -> Vec<Place> {
         let foreign = |service: Option<&Service>| {
-            let is_others = service.is_some_and(|s| s.balancer(class) == Balancer::Other);
+            // A VIP that awaits a takeover belongs in its pool, so it must not be reported as a conflict.
+            let classed =
+                service.filter(|s| s.load_balancer_class.as_deref() != Some(FOREIGN_CLASS));
+            let is_others = classed.is_some_and(|s| s.balancer(class) == Balancer::Other);
             let mut all = uses(service);
             all.retain(|(_, what)| match what {
                 Use::ClusterIp => false,

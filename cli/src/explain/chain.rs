@@ -248,6 +248,7 @@ fn contested(service: &ServiceStatus, problems: &[Problem]) -> Option<(Mark, Str
 fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
     let addresses = service.addresses.iter();
     let (known, says) = match stage {
+        Stage::Ours if service.awaits_takeover() => (true, service.message.clone()),
         Stage::Ours => {
             let of = service.service_type.map(|of| format!("type {of:?}"));
             (true, of.unwrap_or_default())

@@ -15,7 +15,7 @@ pub(super) fn applies(service: &ServiceStatus) -> bool {
     service
         .addresses
         .iter()
-        .filter(|a| !a.is_lent())
+        .filter(|a| !a.is_lent() && (a.is_announced() || !service.awaits_takeover()))
         .any(|a| a.bgp.is_none() || a.barred != Some(Reason::NoAdvertisement))
 }
 

@@ -254,9 +254,11 @@ fn announcers(s: &ServiceStatus) -> String {
 
 /// Appends the degraded Services, problems and notes below the tables.
 fn findings(text: &mut String, health: &Health, notes: &[String]) {
-    let services = health.degraded.iter().chain(&health.foreign).cloned();
+    let services = health.degraded.iter().cloned();
     let title = "Services that are not fully served";
     section(text, title, services, MAX_REASON_LINES);
+    let others = health.foreign.iter().cloned();
+    section(text, "Left to other controllers", others, MAX_REASON_LINES);
     let problems = health.problems.iter().map(|finding| finding.text.clone());
     section(text, "Problems", problems, usize::MAX);
     for note in notes {

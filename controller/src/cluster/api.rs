@@ -31,7 +31,7 @@ use super::verdict::{self, Verdict};
 use super::writer::Writer;
 
 /// The controller's name as field manager and in events.
-pub const NAME: &str = "ferrolb-controller";
+pub const NAME: &str = ferrolb_api::internal::OWN_MANAGER;
 /// The delay before retrying a list request after a transient failure.
 const LIST_RETRY_DELAY: Duration = Duration::from_millis(500);
 

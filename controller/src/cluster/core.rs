@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::change::Batch;
-use ferrolb_api::object::Kind;
+use ferrolb_api::change::{Batch, Change};
+use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::list::{MAX_PROBLEMS, lines, news, only_in};
 use ferrolb_api::problem::{Cause, Problem};
 use ferrolb_api::reason::Reason;
@@ -20,6 +20,7 @@ use super::adopt::{adopt, correct_pools, remove_forged, shown};
 use super::diff::{Write, diff};
 use super::duplicate::{Duplicate, DuplicateDetector};
 use super::event::{Event, Limiter};
+use super::foreign::ForeignStatuses;
 use super::handover::Handovers;
 use super::known;
 use super::lease::ReportedOwners;
@@ -53,11 +54,15 @@ pub(super) struct Core {
     /// Services that had an address outside the pools after the last change of the pools.
     strays: Vec<ObjectKey>,
     recent: RecentAddresses,
+    foreign: ForeignStatuses,
 }
 
 impl Core {
-    pub(super) fn new(settings: Settings) -> Self {
+    pub(super) fn new(settings: Settings, keeps_foreign: bool) -> Self {
+        let mut foreign = ForeignStatuses::default();
+        foreign.are_kept = keeps_foreign;
         Self {
+            foreign,
             state: State::new(settings),
             allocator: Allocator::new(Assignments::new()),
             queue: Queue::default(),
@@ -79,7 +84,10 @@ impl Core {
     }
 
     /// Processes a batch from the source. The first batch is a full list, and the VIPs in its Service statuses are adopted.
-    pub(super) fn batch(&mut self, batch: Batch, now: Instant) -> Vec<Event> {
+    pub(super) fn batch(&mut self, mut batch: Batch, now: Instant) -> Vec<Event> {
+        if self.foreign.are_kept {
+            self.hide_foreign(&mut batch.changes);
+        }
         let mut events = Vec::new();
         if let Some(problems) = batch.problems {
             events.extend(report(&problems, &self.problems));
@@ -147,6 +155,20 @@ impl Core {
             self.queue.hurry(&duplicate.loser.key, now);
         }
         events
+    }
+
+    /// Leaves foreign Services to their controllers. A Service that returns starts from its status, not from the IPs that it had there.
+    fn hide_foreign(&mut self, changes: &mut Vec<Change>) {
+        let class = self.state.settings().class.as_deref();
+        self.foreign.hide(changes, class, false);
+        for change in changes {
+            if let Change::Upsert(Object::Service(new)) = change
+                && let Some(old) = self.state.services().get(&new.key)
+                && (old.balancer(class), new.balancer(class)) == (Balancer::Other, Balancer::Ours)
+            {
+                self.allocator.observe(&new.key, shown(new, class));
+            }
+        }
     }
 
     /// Updates the metrics, and returns the desired status of each pool.
@@ -347,7 +369,14 @@ impl Core {
 
     /// Starts and returns the next status write that is due, if any.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
-        self.queue.begin(now)
+        let mut write = self.queue.begin(now)?;
+        // The queue drops the precondition after repeated conflicts, but the unseen change may be another controller's status.
+        if self.foreign.are_kept
+            && let Some(service) = self.state.services().get(&write.key)
+        {
+            write.version = service.version;
+        }
+        Some(write)
     }
 
     /// When the next write is due.

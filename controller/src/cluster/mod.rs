@@ -16,6 +16,7 @@ mod core;
 mod diff;
 mod duplicate;
 mod event;
+pub(crate) mod foreign;
 mod handover;
 pub mod key;
 pub mod known;
@@ -28,7 +29,7 @@ mod queue;
 mod recent;
 mod reconcile;
 pub(crate) mod report;
-mod run;
+pub(crate) mod run;
 #[cfg(test)]
 mod tests;
 pub mod unused;

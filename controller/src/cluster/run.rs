@@ -59,15 +59,28 @@ impl Default for Reports {
 /// It then begins no further write. Writes in progress and events have 3 s to finish; those that have not may or may not have
 /// arrived. Waiting writes are abandoned: the next controller derives them from the Services.
 pub async fn run<S: Source, W: Writer>(
+    source: S,
+    writer: &W,
+    settings: Settings,
+    reports: Reports,
+    meter: &Meter,
+    stop: impl Future<Output = ()>,
+) {
+    run_controller(source, writer, settings, reports, meter, stop, false).await;
+}
+
+/// Like [`run`]. With `keeps_foreign`, never changes a Service status that a controller other than ferrolb or MetalLB wrote.
+pub async fn run_controller<S: Source, W: Writer>(
     mut source: S,
     writer: &W,
     settings: Settings,
     mut reports: Reports,
     meter: &Meter,
     stop: impl Future<Output = ()>,
+    keeps_foreign: bool,
 ) {
     let corrects = settings.class.is_none();
-    let mut core = Core::new(settings);
+    let mut core = Core::new(settings, keeps_foreign);
     let slot = || meter.problems().slot();
     let (problems, write_failures) = (slot(), slot());
     let mut first_batch_due = Some(now() + STARTUP_GRACE);

@@ -311,3 +311,51 @@ fn of_two_overlapping_pools_a_new_node_lets_the_one_in_use_keep_its_address() {
     let standings = standings(&mut observed);
     assert_eq!(of(&standings, "web").pool.as_deref(), Some("default"));
 }
+
+#[test]
+fn a_deleted_pool_is_reported_while_its_vip_still_works() {
+    let mut observed = Observed::new(Settings::default());
+    source(
+        &mut observed,
+        &[POOL.into(), showing("web", "172.17.255.1")],
+    );
+    let pool = ObjectKey::new("metallb-system", "default");
+    let batch = Batch {
+        changes: vec![Change::Remove(Kind::IpAddressPool, pool)],
+        ..Batch::default()
+    };
+    observed.source(batch, Instant::now());
+    let web = of(&standings(&mut observed), "web").clone();
+    assert_eq!(
+        (web.reason, web.service.vips().count()),
+        (Reason::NoPool, 1)
+    );
+    assert!(web.message.contains("does not announce"), "{web:?}");
+    source(&mut observed, &[POOL.into()]);
+    assert_eq!(reason(&observed, "web"), Reason::Allocated);
+}
+
+#[test]
+fn before_a_takeover_foreign_ips_are_served_and_announced_only_from_a_pool() {
+    let label = ferrolb_api::internal::STATUS_MANAGER;
+    let labelled = format!("default, labels: {{'{label}': k3s}}}}");
+    let foreign = |name, status| service(name, "", status).replace("default}", &labelled);
+    let (keep, keeps) = watch::channel(true);
+    let mut observed = Observed::new(Settings::default()).keeping_foreign(keeps);
+    let all = [
+        POOL.into(),
+        foreign("in", GIVEN),
+        foreign("out", "{ingress: [{ip: 192.0.2.1}]}"),
+    ];
+    assert_eq!(source(&mut observed, &all), ["172.17.255.1", "192.0.2.1"]);
+    let before = standings(&mut observed);
+    for (name, reason) in [("in", Reason::Allocated), ("out", Reason::OtherClass)] {
+        assert_eq!(of(&before, name).reason, reason);
+        assert!(of(&before, name).message.contains("migrate apply"));
+    }
+    keep.send_replace(false);
+    drop(keep);
+    assert_eq!(observed.tick(Instant::now()).proxy.unwrap().len(), 2);
+    assert_eq!(reason(&observed, "out"), Reason::OutsidePools);
+    assert_eq!(observed.tick(Instant::now()).proxy, None);
+}

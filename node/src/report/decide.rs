@@ -12,7 +12,9 @@ use ferrolb_api::view::{Service, ServiceType, TargetPort, TrafficPolicy};
 use smol_str::{SmolStr, format_smolstr};
 
 use super::endpoints::count;
-use super::model::{AddressStatus, EndpointCount, ExternalIpStatus, ServiceState, ServiceStatus};
+use super::model::{
+    AddressStatus, EndpointCount, ExternalIpStatus, FOREIGN_PREFIX, ServiceState, ServiceStatus,
+};
 use crate::authority::Allocation;
 
 /// Whether a Service's IPs are programmed in the node's kernel.
@@ -66,6 +68,16 @@ pub fn decide(
         && let Some(text) = local_policy_fault(reason, view, &facts.vips, slices)
     {
         (state, reason, message) = (ServiceState::Pending, Reason::NoLocalEndpoint, text);
+    }
+    let is_well = state == ServiceState::Serving || reason == Reason::OtherClass;
+    let foreign = &facts.allocation.message;
+    if is_well && facts.endpoints.missing_port.is_none() && foreign.starts_with(FOREIGN_PREFIX) {
+        (state, message) = (ServiceState::Serving, foreign.clone());
+        if view.ingress.is_empty() && !view.ingress_is_mixed {
+            state = ServiceState::Pending;
+            message += ". That controller has removed the load-balancer IP. To get a new one now, remove the annotation \
+                        metallb.io/ip-allocated-from-pool";
+        }
     }
     if let Some(refusal) = facts.refusal {
         // If no node announces a VIP that the proxy excludes, the refusal names the cause.

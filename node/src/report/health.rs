@@ -54,7 +54,7 @@ pub struct Health {
     pub problems: Vec<Finding>,
     /// Messages about degraded Services, except those already in `problems`.
     pub degraded: Vec<String>,
-    /// Messages about Services that wait for another load balancer, which is not a fault.
+    /// Messages about Services that are left to another load balancer, which is not a fault.
     pub foreign: Vec<String>,
 }
 
@@ -138,7 +138,8 @@ impl Health {
                 .push(assess(s, losses.get(&s.key.to_string())));
             let is_foreign = s.state == ServiceState::Ignored
                 && s.service_type == Some(ServiceType::LoadBalancer)
-                && s.addresses.is_empty();
+                && s.addresses.is_empty()
+                || s.awaits_takeover();
             if is_foreign || s.is_degraded() && !stated.contains(&(&s.key, s.message.clone())) {
                 sentences.push(((is_foreign, &s.message), &s.key));
             }

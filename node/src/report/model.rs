@@ -308,7 +308,15 @@ pub struct ServiceStatus {
     pub message: String,
 }
 
+/// The start of the message for a Service whose status another controller wrote. The set of reasons is closed, so none stands for this.
+pub(crate) const FOREIGN_PREFIX: &str = "another controller manages its load-balancer status";
+
 impl ServiceStatus {
+    /// Whether the Service works, and is left to another controller until a takeover.
+    pub fn awaits_takeover(&self) -> bool {
+        self.state == ServiceState::Serving && self.message.starts_with(FOREIGN_PREFIX)
+    }
+
     /// Whether the Service is not served, or not on all its ports.
     pub fn is_degraded(&self) -> bool {
         let partly = self.state == ServiceState::Serving && self.endpoints.missing_port.is_some();

@@ -43,6 +43,10 @@ impl Controller {
 
     /// A controller that keeps the members' key in this Secret; none if it has no name.
     fn with_key(plane: &Plane, account: &str, secret: &str) -> Self {
+        Self::with_args(plane, account, secret, &[])
+    }
+
+    fn with_args(plane: &Plane, account: &str, secret: &str, args: &[&str]) -> Self {
         let kubeconfig = plane.service_account_kubeconfig(NAMESPACE, account, plane.server());
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
@@ -51,6 +55,7 @@ impl Controller {
         let child = Command::new(ferrolb())
             .args(["controller", "--key-secret", secret, "--kubeconfig"])
             .arg(kubeconfig)
+            .args(args)
             .env("POD_NAMESPACE", NAMESPACE)
             .stdin(Stdio::null())
             .stderr(file)
@@ -357,4 +362,41 @@ fn a_second_controller_takes_over_from_one_that_ends_and_from_one_that_dies() {
     transitions(3);
     assert_eq!(given, ["192.0.2.10", "192.0.2.11", "192.0.2.12"]);
     assert_eq!(address(&plane, "a"), given[0]);
+}
+
+#[test]
+fn a_status_that_another_controller_wrote_or_removed_stays_until_the_takeover() {
+    needs!("a_status_that_another_controller_wrote_or_removed_stays_until_the_takeover");
+    let plane = installed();
+    let shown = |name: &str| {
+        let path = "-o=jsonpath={.status.loadBalancer.ingress[*]['ip','hostname']}";
+        plane
+            .kubectl(&["get", "service", name, path])
+            .trim()
+            .to_owned()
+    };
+    let has_pool_ip = |name: &str| wait::until(name, SOON, || shown(name).starts_with("192.0.2.1"));
+    let write = |name, ingress: &str| {
+        let patch = format!("-p=status: {{loadBalancer: {{ingress: {ingress}}}}}");
+        let (status, manager) = ("--subresource=status", "--field-manager=other");
+        plane.kubectl(&["patch", "service", name, status, manager, &patch]);
+    };
+    let names = ["earlier", "named", "overwritten", "stripped"];
+    apply(&plane, "all.yaml", &names.map(service).join("---\n"));
+    write("earlier", "[{ip: 192.0.2.70}]");
+    write("named", "[{hostname: lb.example.com}]");
+    let controller = Controller::with_args(&plane, "controller", "", &["--coexist"]);
+    for (name, ingress) in [("overwritten", "[{ip: 192.0.2.71}]"), ("stripped", "null")] {
+        has_pool_ip(name);
+        write(name, ingress);
+    }
+    apply(&plane, "later.yaml", &service("later"));
+    has_pool_ip("later");
+    wait::holds("the statuses stay", Duration::from_secs(3), || {
+        names.map(shown) == ["192.0.2.70", "lb.example.com", "192.0.2.71", ""]
+    })
+    .unwrap();
+    drop(controller);
+    let _controller = Controller::start(&plane, "controller");
+    names.into_iter().for_each(has_pool_ip);
 }

@@ -19,6 +19,7 @@ use ferrolb_node::internal::status::{
 };
 use ferrolb_node::observed::Observed;
 use ferrolb_node::report::no_endpoints;
+use tokio::sync::watch;
 
 use super::facts::ClusterReports;
 use super::service::service;
@@ -38,7 +39,9 @@ pub(super) fn compose(
             slices.upsert(Arc::clone(slice));
         }
     }
-    let mut observed = Observed::new(settings);
+    // After a takeover, a live controller replaces a foreign status at once. So one that is still there is being kept.
+    let keeps_foreign = reports.controller.as_ref().is_none_or(|c| c.is_fresh());
+    let mut observed = Observed::new(settings).keeping_foreign(watch::channel(keeps_foreign).1);
     observed.source(first, Instant::now());
     // Taken before the LAN hosts are added: a host inside a pool is only advice, which the agents report themselves.
     let mut problems = observed.problems();

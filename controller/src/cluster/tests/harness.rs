@@ -18,7 +18,8 @@ use tokio::task::JoinHandle;
 use super::super::Reports;
 use super::super::lease::ReportedOwners;
 use super::super::meter::Meter;
-use super::super::{Event, PoolStatus, Verdict, Write, Writer, known, run};
+use super::super::{Event, PoolStatus, Verdict, Write, Writer, known};
+use crate::internal::run_controller;
 use crate::state::Settings;
 use crate::testing::{Builder, key};
 
@@ -249,6 +250,7 @@ impl Writer for Fake {
 pub(super) struct Harness {
     fake: Fake,
     settings: Settings,
+    pub(super) keeps_foreign: bool,
     /// What nodes found out about addresses.
     pub(super) found: watch::Sender<ReportedOwners>,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
@@ -269,6 +271,7 @@ impl Harness {
             fake,
             settings: Settings::default(),
             found: watch::Sender::default(),
+            keeps_foreign: false,
             running: None,
         }
     }
@@ -322,8 +325,9 @@ impl Harness {
             found: self.found.subscribe(),
             ..Reports::default()
         };
+        let keeps_foreign = self.keeps_foreign;
         let task = tokio::spawn(async move {
-            run(
+            run_controller(
                 Watch(watch),
                 &fake,
                 settings,
@@ -332,6 +336,7 @@ impl Harness {
                 async {
                     let _ = stopped.await;
                 },
+                keeps_foreign,
             )
             .await;
         });

@@ -1,0 +1,94 @@
+//! Finds out from `metadata.managedFields` who wrote a Service's load-balancer status. Pure.
+//!
+//! `status.loadBalancer.ingress` is an atomic list, so whoever changes it becomes its only owner.
+
+use serde_json::Value;
+
+use crate::annotations::{ALLOCATED_FROM, PREFIXES};
+use crate::view::Service;
+
+/// The label in a [`Service`] view that names the field manager of its status, unless that is known to be ferrolb or MetalLB. The key is
+/// invalid in Kubernetes, so no user can set it. A new field would break the released struct, and cost memory for every Service.
+pub const STATUS_MANAGER: &str = "(status manager)";
+/// The value of [`STATUS_MANAGER`] if the API server has not recorded the writer.
+pub const UNKNOWN_MANAGER: &str = "unknown";
+/// The `loadBalancerClass` in the view of a Service that is left to another controller until a takeover. No real Service can have it.
+pub const FOREIGN_CLASS: &str = "(another controller)";
+/// The field manager of ferrolb's controller.
+pub const OWN_MANAGER: &str = "ferrolb-controller";
+
+/// Sets the label [`STATUS_MANAGER`] from the Service's `metadata.managedFields`.
+pub fn set_status_manager(service: &mut Service, managed_fields: &Value) {
+    if service.is_load_balancer()
+        && let Some(manager) = other_manager(service, managed_fields)
+    {
+        let labels = service.labels.iter().chain([(STATUS_MANAGER, manager)]);
+        service.labels = labels.map(|(k, v)| (k.into(), v.into())).collect();
+    }
+}
+
+fn other_manager<'a>(service: &Service, managed_fields: &'a Value) -> Option<&'a str> {
+    let owners = |[a, b, c]: [&str; 3]| {
+        let entries = managed_fields.as_array().into_iter().flatten();
+        let owning = entries.filter(|entry| entry["fieldsV1"][a][b][c].is_object());
+        Vec::from_iter(owning.filter_map(|entry| entry["manager"].as_str()))
+    };
+    let of_status = owners(["f:status", "f:loadBalancer", "f:ingress"]);
+    let keys = PREFIXES.map(|prefix| format!("f:{prefix}{ALLOCATED_FROM}"));
+    let of_pool = keys.map(|key| owners(["f:metadata", "f:annotations", &key]));
+    let names_pool = |manager: &str| of_pool.iter().any(|all| all.contains(&manager));
+    // Whoever wrote both the IPs and their pool is MetalLB, or has restored a backup. The annotation alone may be a leftover.
+    let is_known = |m: &&str| *m == OWN_MANAGER || m.contains("metallb") || names_pool(m);
+    if of_status.iter().any(is_known) {
+        None
+    } else if service.ingress.is_empty() && !service.ingress_is_mixed {
+        // ferrolb removes the IPs and the annotation together, so another controller has removed these IPs.
+        names_pool(OWN_MANAGER).then_some(UNKNOWN_MANAGER)
+    } else {
+        let unrecorded = service.allocated_from.is_none().then_some(UNKNOWN_MANAGER);
+        of_status.first().copied().or(unrecorded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_status_that_neither_ferrolb_nor_metallb_wrote_has_another_manager() {
+        let status = json!({"f:status": {"f:loadBalancer": {"f:ingress": {}}}});
+        let pool =
+            json!({"f:metadata": {"f:annotations": {"f:metallb.io/ip-allocated-from-pool": {}}}});
+        for (has_status, of_status, of_pool, expected) in [
+            (true, vec!["k3s"], None, Some("k3s")),
+            (true, vec!["k3s"], Some(OWN_MANAGER), Some("k3s")),
+            (true, vec!["k3s"], Some("controller"), Some("k3s")),
+            (true, vec!["k3s", OWN_MANAGER], None, None),
+            (true, vec!["controller"], Some("controller"), None),
+            (true, vec!["velero-server"], Some("velero-server"), None),
+            (true, vec![], None, Some(UNKNOWN_MANAGER)),
+            (true, vec![], Some("kubectl-create"), None),
+            (false, vec![], Some(OWN_MANAGER), Some(UNKNOWN_MANAGER)),
+            (false, vec![], Some("kubectl-create"), None),
+            (false, vec![OWN_MANAGER], Some(OWN_MANAGER), None),
+            (false, vec!["k3s"], None, None),
+        ] {
+            let service = Service {
+                ingress_is_mixed: has_status,
+                allocated_from: of_pool.map(|_| "lan".into()),
+                ..Service::default()
+            };
+            let owners = of_status.into_iter().map(|manager| (manager, &status));
+            let owners = owners.chain(of_pool.map(|manager| (manager, &pool)));
+            let fields =
+                Value::from_iter(owners.map(|(m, f)| json!({"manager": m, "fieldsV1": f})));
+            assert_eq!(
+                other_manager(&service, &fields),
+                expected,
+                "{has_status} {fields}"
+            );
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Finds the load-balancer statuses that other controllers wrote, and asks the allocator whether a takeover keeps their IPs. Pure.
+
+use std::sync::Arc;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::Change;
+use ferrolb_api::internal::set_status_manager;
+use ferrolb_api::object::Object;
+use ferrolb_controller::internal::ForeignStatuses;
+use ferrolb_controller::{State, cluster, desired};
+use ferrolb_source::decode::{self, Decoded};
+use kube::ResourceExt;
+use kube::core::DynamicObject;
+use serde_json::{Value, json};
+
+/// A load-balancer status that a controller other than ferrolb or MetalLB wrote.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ForeignStatus {
+    pub(crate) service: ObjectKey,
+    /// `spec.loadBalancerClass`.
+    pub(crate) class: Option<String>,
+    /// The field manager that wrote the status.
+    pub(crate) manager: String,
+    /// The IPs and hostnames in the status.
+    pub(crate) ingress: Vec<String>,
+    /// Whether the Service keeps all of `ingress` if ferrolb takes over its class.
+    pub(crate) is_kept: bool,
+}
+
+/// The foreign statuses of `services`. `pools` are the IPAddressPools, and `legacy_config` is the text of MetalLB's old ConfigMap.
+pub(super) fn statuses(
+    services: &[DynamicObject],
+    pools: &[DynamicObject],
+    legacy_config: Option<&str>,
+) -> Vec<ForeignStatus> {
+    let legacy =
+        legacy_config.map(|text| json!({"metadata": {"name": "config"}, "data": {"config": text}}));
+    let mut changes = Vec::from_iter(legacy.and_then(|map| upsert("v1", "ConfigMap", map)));
+    let pool = |pool| upsert("metallb.io/v1beta1", "IPAddressPool", json!(pool));
+    changes.extend(pools.iter().filter_map(pool));
+    let service = |service| upsert("v1", "Service", json!(service));
+    changes.extend(services.iter().filter_map(service));
+
+    let (mut state, adopted) = (State::default(), cluster::assignments(&changes, None));
+    state.used(&adopted);
+    state.apply_all(&changes);
+    let assignments = desired(&state, &adopted).assignments;
+    let mut foreign = ForeignStatuses::default();
+    foreign.are_kept = true;
+    foreign.hide(&mut changes, None, false);
+
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    let status = |object: &DynamicObject| {
+        let service = ObjectKey::new(object.namespace()?, object.name_any());
+        let entries = object.data["status"]["loadBalancer"]["ingress"].as_array()?;
+        let names = entries.iter().flat_map(|e| [&e["ip"], &e["hostname"]]);
+        let ingress = Vec::from_iter(names.filter_map(text));
+        let given = assignments.get(&service).map_or(&[][..], |a| &a.addresses);
+        // An IP outside the pools stays only until a pool has a free IP.
+        let kept = given.iter().filter(|ip| state.offered(**ip).is_some());
+        let kept = kept.filter(|ip| ingress.contains(&ip.to_string()));
+        Some(ForeignStatus {
+            class: text(&object.data["spec"]["loadBalancerClass"]),
+            manager: foreign.manager(&service)?.to_owned(),
+            is_kept: kept.count() == ingress.len(),
+            ingress,
+            service,
+        })
+    };
+    services.iter().filter_map(status).collect()
+}
+
+/// Decodes a list item. A Service loses its class, so that one allocation pass covers all classes.
+fn upsert(version: &str, kind: &str, mut tree: Value) -> Option<Change> {
+    (tree["apiVersion"], tree["kind"]) = (version.into(), kind.into());
+    let decoded = decode::object(&tree, decode::METALLB_NAMESPACE);
+    let (Decoded::Good(mut object, _) | Decoded::Part(mut object, ..)) = decoded else {
+        return None;
+    };
+    if let Object::Service(service) = &mut *object {
+        Arc::make_mut(service).load_balancer_class = None;
+        set_status_manager(Arc::make_mut(service), &tree["metadata"]["managedFields"]);
+    }
+    Some(Change::Upsert(*object))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn service(name: &str, manager: &str, ingress: Value) -> DynamicObject {
+        let fields = json!({"f:status": {"f:loadBalancer": {"f:ingress": {}}}});
+        let service = json!({
+            "metadata": {"name": name, "namespace": "shop", "managedFields": [{"manager": manager, "fieldsV1": fields}]},
+            "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]},
+            "status": {"loadBalancer": {"ingress": ingress}},
+        });
+        serde_json::from_value(service).unwrap()
+    }
+
+    #[test]
+    fn a_takeover_keeps_one_pool_ip_per_service_and_nothing_else() {
+        let services = [
+            service("inside", "kube-vip", json!([{"ip": "192.0.2.10"}])),
+            service("metallb", "controller", json!([{"ip": "192.0.2.11"}])),
+            service("outside", "controller", json!([{"ip": "192.0.2.70"}])),
+            service(
+                "several",
+                "k3s",
+                json!([{"ip": "192.0.2.12"}, {"ip": "192.0.2.13"}]),
+            ),
+            service("named", "cloud", json!([{"hostname": "lb.example.com"}])),
+        ];
+        let pool = json!({"metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.8/29"]}});
+        let legacy = "address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.8/29]}]";
+        for found in [
+            statuses(&services, &[serde_json::from_value(pool).unwrap()], None),
+            statuses(&services, &[], Some(legacy)),
+        ] {
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|f| (f.service.name(), f.is_kept))),
+                [
+                    ("inside", true),
+                    ("outside", false),
+                    ("several", false),
+                    ("named", false)
+                ]
+            );
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Before a takeover, presents each Service whose status another controller wrote as a Service of another `loadBalancerClass`. Its status
+//! is then left alone, and its IPs are proxied, but neither announced nor given to another Service. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ferrolb_api::ObjectKey;
+use ferrolb_api::change::Change;
+use ferrolb_api::internal::{FOREIGN_CLASS, STATUS_MANAGER, UNKNOWN_MANAGER};
+use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::pools::Pools;
+use ferrolb_api::view::Service;
+
+/// The field managers that may be a MetalLB too old to write the pool annotation. They count as MetalLB for IPs in the pools.
+const AMBIGUOUS_MANAGERS: [&str; 3] = ["controller", "before-first-apply", UNKNOWN_MANAGER];
+
+/// Tracks the Services whose status another controller may have written.
+#[derive(Debug, Default)]
+pub struct ForeignStatuses {
+    /// Whether the takeover is still to come. After changing this, pass [`Self::originals`] through [`Self::hide`] again.
+    pub are_kept: bool,
+    pools: Pools,
+    services: BTreeMap<ObjectKey, Arc<Service>>,
+}
+
+impl ForeignStatuses {
+    /// Changes the class of the foreign Services of `class` in `changes`, and adds the Services that a pool change may affect.
+    ///
+    /// With `announces`, a Service whose IPs are all in the pools keeps its class, because its controller may have been stopped.
+    pub fn hide(&mut self, changes: &mut Vec<Change>, class: Option<&str>, announces: bool) {
+        let mut pools_changed = false;
+        for change in changes.iter() {
+            match change {
+                Change::Upsert(Object::Service(new)) => _ = self.services.remove(&new.key),
+                Change::Remove(Kind::Service, key) => _ = self.services.remove(key),
+                _ => pools_changed |= self.pools.apply(change).is_some(),
+            }
+        }
+        if pools_changed {
+            changes.extend(self.originals());
+        }
+        for change in changes {
+            if let Change::Upsert(Object::Service(service)) = change
+                && service.labels.get(STATUS_MANAGER).is_some()
+                && service.load_balancer_class.as_deref() == class
+            {
+                self.services.insert(service.key.clone(), service.clone());
+                let is_announced = announces && self.is_in_pools(service);
+                if !is_announced && self.manager(&service.key).is_some() {
+                    Arc::make_mut(service).load_balancer_class = Some(FOREIGN_CLASS.to_owned());
+                }
+            }
+        }
+    }
+
+    /// The tracked Services as the source delivered them.
+    pub fn originals(&self) -> Vec<Change> {
+        let all = self.services.values().cloned().map(Object::Service);
+        all.map(Change::Upsert).collect()
+    }
+
+    /// The field manager of the controller to which a Service is left, if any.
+    pub fn manager(&self, key: &ObjectKey) -> Option<&str> {
+        let service = self.services.get(key).filter(|_| self.are_kept)?;
+        let manager = service.labels.get(STATUS_MANAGER)?;
+        let is_metallb = AMBIGUOUS_MANAGERS.contains(&manager) && self.is_in_pools(service);
+        (!is_metallb).then_some(manager)
+    }
+
+    fn is_in_pools(&self, service: &Service) -> bool {
+        service.vips().next().is_some() && service.vips().all(|ip| self.pools.of(ip).is_some())
+    }
+}
