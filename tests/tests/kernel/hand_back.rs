@@ -453,11 +453,12 @@ fn check_status_and_drain_warn_of_a_kernel_without_dup_and_fwd() {
     hide(site.nodes[0].netns(), &[Module::DupIp, Module::FwdNetdev]);
     site.start();
     expect_note(&site, 0, WARNING);
-    for said in [
-        site.nodes[0].command(&site.setup, &["check"]),
-        drain(&site, 0, &[]),
-    ] {
-        assert!(said.as_ref().unwrap().contains(WARNING), "{said:?}");
+    // `check` reports a fault until both VIPs are announced.
+    let checked = wait::expect("check passes", SOON, || {
+        site.nodes[0].command(&site.setup, &["check"])
+    });
+    for said in [checked, drain(&site, 0, &[]).unwrap()] {
+        assert!(said.contains(WARNING), "{said}");
     }
 }
 

@@ -274,6 +274,13 @@ fn a_member_that_is_not_heard_gives_its_address_up_and_names_the_port_to_open() 
     let other = &cluster.nodes[1 - unheard];
     // Neither its datagrams nor its answers on the LAN arrive.
     let from = mac(cluster.nodes[unheard].netns(), "eth0");
+    // Once the neighbour entries expired, the other direction would fail too.
+    let host = &cluster.nodes[unheard].host;
+    for ip in [host.v4.to_string(), host.v6.to_string()] {
+        other.netns().ip(&format!(
+            "neigh replace {ip} lladdr {from} dev eth0 nud permanent\n"
+        ));
+    }
     other.netns().nft(&format!(
         "table netdev firewall {{ chain input {{ type filter hook ingress device eth0 priority 0; ether saddr {from} drop; }}; }}"
     ));
