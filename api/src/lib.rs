@@ -67,7 +67,8 @@ pub mod internal {
         PathProbe, Peer, PeerFeed, PeerSource, PeerState, Peers, peer_channels,
     };
     pub use crate::status_manager::{
-        FOREIGN_CLASS, OWN_MANAGER, STATUS_MANAGER, UNKNOWN_MANAGER, set_status_manager,
+        FOREIGN_CLASS, ManagedFields, OWN_MANAGER, STATUS_MANAGER, UNKNOWN_MANAGER,
+        set_status_manager,
     };
 }
 

@@ -2,6 +2,7 @@
 //!
 //! `status.loadBalancer.ingress` is an atomic list, so whoever changes it becomes its only owner.
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::annotations::{ALLOCATED_FROM, PREFIXES};
@@ -17,8 +18,25 @@ pub const FOREIGN_CLASS: &str = "(another controller)";
 /// The field manager of ferrolb's controller.
 pub const OWN_MANAGER: &str = "ferrolb-controller";
 
+/// An entry of `metadata.managedFields`, without the large part about `spec`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ManagedFields {
+    manager: String,
+    fields_v1: OwnedFields,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct OwnedFields {
+    #[serde(rename = "f:metadata")]
+    metadata: Value,
+    #[serde(rename = "f:status")]
+    status: Value,
+}
+
 /// Sets the label [`STATUS_MANAGER`] from the Service's `metadata.managedFields`.
-pub fn set_status_manager(service: &mut Service, managed_fields: &Value) {
+pub fn set_status_manager(service: &mut Service, managed_fields: &[ManagedFields]) {
     if service.is_load_balancer()
         && let Some(manager) = other_manager(service, managed_fields)
     {
@@ -27,15 +45,14 @@ pub fn set_status_manager(service: &mut Service, managed_fields: &Value) {
     }
 }
 
-fn other_manager<'a>(service: &Service, managed_fields: &'a Value) -> Option<&'a str> {
-    let owners = |[a, b, c]: [&str; 3]| {
-        let entries = managed_fields.as_array().into_iter().flatten();
-        let owning = entries.filter(|entry| entry["fieldsV1"][a][b][c].is_object());
-        Vec::from_iter(owning.filter_map(|entry| entry["manager"].as_str()))
+fn other_manager<'a>(service: &Service, managed_fields: &'a [ManagedFields]) -> Option<&'a str> {
+    let owners = |owns: &dyn Fn(&OwnedFields) -> bool| {
+        let owning = managed_fields.iter().filter(|entry| owns(&entry.fields_v1));
+        Vec::from_iter(owning.map(|entry| entry.manager.as_str()))
     };
-    let of_status = owners(["f:status", "f:loadBalancer", "f:ingress"]);
+    let of_status = owners(&|fields| fields.status["f:loadBalancer"]["f:ingress"].is_object());
     let keys = PREFIXES.map(|prefix| format!("f:{prefix}{ALLOCATED_FROM}"));
-    let of_pool = keys.map(|key| owners(["f:metadata", "f:annotations", &key]));
+    let of_pool = keys.map(|key| owners(&|f| f.metadata["f:annotations"][&key].is_object()));
     let names_pool = |manager: &str| of_pool.iter().any(|all| all.contains(&manager));
     // Whoever wrote both the IPs and their pool is MetalLB, or has restored a backup. The annotation alone may be a leftover.
     let is_known = |m: &&str| *m == OWN_MANAGER || m.contains("metallb") || names_pool(m);
@@ -52,6 +69,7 @@ fn other_manager<'a>(service: &Service, managed_fields: &'a Value) -> Option<&'a
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use serde_json::json;
 
     use super::*;
@@ -85,7 +103,7 @@ mod tests {
             let fields =
                 Value::from_iter(owners.map(|(m, f)| json!({"manager": m, "fieldsV1": f})));
             assert_eq!(
-                other_manager(&service, &fields),
+                other_manager(&service, &Vec::deserialize(&fields).unwrap()),
                 expected,
                 "{has_status} {fields}"
             );

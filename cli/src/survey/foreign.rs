@@ -79,7 +79,8 @@ fn upsert(version: &str, kind: &str, mut tree: Value) -> Option<Change> {
     };
     if let Object::Service(service) = &mut *object {
         Arc::make_mut(service).load_balancer_class = None;
-        set_status_manager(Arc::make_mut(service), &tree["metadata"]["managedFields"]);
+        let managers = serde_json::from_value::<Vec<_>>(tree["metadata"]["managedFields"].take());
+        set_status_manager(Arc::make_mut(service), &managers.unwrap_or_default());
     }
     Some(Change::Upsert(*object))
 }

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ferrolb_api::ObjectKey;
-use ferrolb_api::internal::set_status_manager;
 use ferrolb_api::object::{Kind, Object};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
@@ -73,17 +72,6 @@ impl Decoder {
     }
 }
 
-/// Decodes a Service, and records who wrote its status.
-fn service(tree: &Value) -> serde_json::Result<Served> {
-    let mut served = served::service(tree)?;
-    if let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut served.decoded
-        && let Object::Service(service) = &mut **object
-    {
-        set_status_manager(Arc::make_mut(service), &tree["metadata"]["managedFields"]);
-    }
-    Ok(served)
-}
-
 /// The fields read from `metadata`. `managedFields` alone is often larger than everything else, so it is skipped while parsing.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -121,7 +109,7 @@ impl<'de> Deserialize<'de> for Watched {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let read = DECODER.try_with(|decoder| {
             let object = match decoder.kind {
-                Kind::Service => service(&Value::deserialize(from)?).map_err(D::Error::custom)?,
+                Kind::Service => served::service(from)?,
                 Kind::EndpointSlice => served::slice(from)?,
                 _ => decoder.decode(JsonObject::deserialize(from)?),
             };

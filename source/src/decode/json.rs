@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 
+use ferrolb_api::internal::ManagedFields;
 use ferrolb_api::near::typo_of;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::view::Protocol;
@@ -65,6 +66,7 @@ pub(crate) struct Metadata {
     annotations: Option<BTreeMap<String, Option<String>>>,
     creation_timestamp: Option<String>,
     deletion_timestamp: Option<String>,
+    pub(super) managed_fields: Option<Vec<ManagedFields>>,
 }
 
 impl Metadata {

@@ -3,7 +3,11 @@
 //! The tree is needed only to explain type errors. The API server serializes these kinds from its own types, so no tenant can cause one. A
 //! response with a type error is not from an API server, and is rejected whole.
 
+use std::sync::Arc;
+
 use ferrolb_api::ObjectKey;
+use ferrolb_api::internal::set_status_manager;
+use ferrolb_api::object::Object;
 use serde::{Deserialize, Deserializer};
 
 use super::json::{Metadata, ObjectJson, check_name};
@@ -18,11 +22,18 @@ pub(crate) struct Served {
     pub(crate) decoded: Decoded,
 }
 
-/// Reads a Service.
+/// Reads a Service, and records who wrote its status.
 pub(crate) fn service<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
-    let raw = ObjectJson::deserialize(from)?;
+    let mut raw = ObjectJson::deserialize(from)?;
     let identity = identity(raw.metadata.as_ref());
-    Ok(served(identity, |key| service::decode(raw, key)))
+    let managers = raw.metadata.as_mut().and_then(|m| m.managed_fields.take());
+    let mut served = served(identity, |key| service::decode(raw, key));
+    if let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut served.decoded
+        && let Object::Service(service) = &mut **object
+    {
+        set_status_manager(Arc::make_mut(service), &managers.unwrap_or_default());
+    }
+    Ok(served)
 }
 
 /// Reads an EndpointSlice.
@@ -66,7 +77,7 @@ mod tests {
         json!({
             "name": name, "namespace": "shop", "resourceVersion": "7", "uid": "u", "creationTimestamp": "2026-11-26T01:02:03Z",
             "labels": {"kubernetes.io/service-name": "web"}, "annotations": {"ferrolb.io/scheduler": "no\"ne", "ferrolb.io/weight": "3"},
-            "managedFields": [{"manager": "kubectl", "fieldsV1": {"f:spec": {}}}],
+            "managedFields": [{"manager": "ferrolb-controller", "fieldsV1": {"f:spec": {}, "f:status": {"f:loadBalancer": {"f:ingress": {}}}}}],
         })
     }
 
