@@ -30,7 +30,7 @@ pub(crate) enum Proxy {
     Ipvs,
     /// ferrolb itself, with nftables alone
     Nftables,
-    /// ipvs where the kernel can load IPVS, otherwise nftables
+    /// ipvs where the host supports it, otherwise nftables
     Auto,
     /// Another proxy: only announce, change nothing in the kernel
     None,

@@ -1,10 +1,10 @@
 //! `ferrolb controller`: connects the cluster's API as a source, the controller's main loop and its writer.
 
-mod metallb;
 mod page;
 mod pools;
 mod port;
 mod probe;
+mod standby;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,18 +16,19 @@ use ferrolb_api::wait::or_pending;
 use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LEASE_DURATION, Leader};
 use ferrolb_controller::cluster::meter::Meter;
-use ferrolb_controller::cluster::{Reports, key, known, lease, run, unused};
-use ferrolb_controller::internal::{ProblemSlot, ReportingLease, STARTUP_GRACE};
+use ferrolb_controller::cluster::{Reports, key, known, lease, unused};
+use ferrolb_controller::internal::{ProblemSlot, ReportingLease, STARTUP_GRACE, run_controller};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
 use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server, nodes};
+use ferrolb_source::internal::publish_api_servers;
 use prometheus_client::registry::Registry;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use self::metallb::MetalLb;
+use self::standby::{Duty, Standby};
 use crate::args::ClusterArgs;
 use crate::error::Error;
 use crate::headings::STATUS_HEADING;
@@ -37,6 +38,8 @@ use crate::ui::site::Site;
 
 /// The file in which a pod finds its own namespace.
 const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
+/// The namespace of the roles record, for a controller outside a pod.
+const DEFAULT_NAMESPACE: &str = "ferrolb-system";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -176,10 +179,15 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     if let Some(socket) = &args.probe_socket {
         probe::answer(socket, ready.clone())?;
     }
-    let metallb = args
-        .cluster
-        .coexist
-        .then(|| MetalLb::follow(&connection.client, &args.cluster.namespace, class.clone()));
+    let mut standby = args.cluster.coexist.then(|| {
+        let own = own_namespace().unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
+        Standby::follow(
+            &connection.client,
+            &own,
+            &args.cluster.namespace,
+            class.clone(),
+        )
+    });
     if let Some(at) = args.metrics_bind_address {
         let mut registry = Registry::default();
         meter.register(&mut registry);
@@ -233,11 +241,12 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         let (tell, unused) = watch::channel(Vec::new());
         let (client, namespace) = (&connection.client, &args.cluster.namespace);
         tokio::spawn(unused::follow(client.clone(), namespace.clone(), tell));
-        let mut digest = JoinSet::new();
+        let mut publishers = JoinSet::new();
         if let Some(namespace) = own_namespace() {
-            digest.spawn(nodes::publish(client.clone(), namespace));
+            publishers.spawn(publish_api_servers(client.clone(), namespace.clone()));
+            publishers.spawn(nodes::publish(client.clone(), namespace));
         }
-        let serve = async || {
+        let serve = async |duty: Duty| {
             let mut own_pools = JoinSet::new();
             if let Some(wanted) = &args.pools {
                 own_pools.spawn(pools::apply(
@@ -267,13 +276,23 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                 found: found.clone(),
                 unused: unused.clone(),
             };
-            run(source, &fenced, settings, reports, &meter, stopped(&stop)).await;
+            let (end, keeps_foreign) = (stopped(&stop), duty == Duty::Unclaimed);
+            run_controller(
+                source,
+                &fenced,
+                settings,
+                reports,
+                &meter,
+                end,
+                keeps_foreign,
+            )
+            .await;
         };
         tokio::select! {
-            () = unless_it_runs(metallb.as_ref(), serve, &stop) => {}
+            () = on_duty(standby.as_mut(), serve, &stop) => {}
             () = over => {}
         }
-        drop(digest);
+        drop(publishers);
         meter.rest();
         candidate = match leader {
             Some(leader) => leader.end().await,
@@ -297,23 +316,23 @@ async fn report_slow_start(problems: ProblemSlot) -> std::convert::Infallible {
     std::future::pending().await
 }
 
-/// Runs `serve` whenever MetalLB's controller is stopped, and cancels it when that starts.
-async fn unless_it_runs(
-    metallb: Option<&MetalLb>,
-    serve: impl AsyncFn(),
+/// Runs `serve` whenever the controller is not on standby, and cancels it when the duty changes.
+async fn on_duty(
+    standby: Option<&mut Standby>,
+    serve: impl AsyncFn(Duty),
     stop: &watch::Receiver<bool>,
 ) {
-    let Some(metallb) = metallb else {
-        return serve().await;
+    let Some(standby) = standby else {
+        return serve(Duty::All).await;
     };
     loop {
-        tokio::select! {
-            () = metallb.stopped() => {}
+        let duty = tokio::select! {
+            duty = standby.ended() => duty,
             () = stopped(stop) => return,
-        }
+        };
         tokio::select! {
-            () = serve() => return,
-            () = metallb.started() => {}
+            () = serve(duty) => return,
+            _ = standby.next(Some(duty)) => {}
         }
     }
 }

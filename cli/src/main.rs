@@ -40,7 +40,6 @@ use clap::{CommandFactory, FromArgMatches};
 use command::{Cli, Command};
 use ferrolb_api::quote::harmless;
 use migrate::Migrate;
-use migrate::plan::Side;
 
 fn main() -> ExitCode {
     let matches = help::summarised(Cli::command()).get_matches();
@@ -61,8 +60,9 @@ fn main() -> ExitCode {
         Command::RotateKey(args) => rotate_key::rotate(&args),
         Command::Cleanup(args) => cleanup::main(&args),
         Command::Migrate(Migrate::Check(args)) => migrate::check(&args),
-        Command::Migrate(Migrate::Apply(args)) => migrate::apply::main(&args, Side::Ferrolb),
-        Command::Migrate(Migrate::Undo(args)) => migrate::apply::main(&args, Side::Others),
+        Command::Migrate(Migrate::Apply(args)) => migrate::apply::apply(&args),
+        Command::Migrate(Migrate::Undo(args)) => migrate::apply::undo(&args),
+        Command::Migrate(Migrate::Finish(args)) => migrate::finish::main(&args),
         Command::Migrate(Migrate::Inspect(args)) => migrate::inspect::main(&args),
         Command::Migrate(Migrate::Clean(args)) => migrate::clean(&args),
         Command::Migrate(Migrate::Config(args)) => migrate::config::config(&args),

@@ -3,9 +3,13 @@
 pub(crate) mod apply;
 mod cluster;
 pub(crate) mod config;
+pub(crate) mod finish;
 pub(crate) mod inspect;
 mod peering;
-pub(crate) mod plan;
+mod plan;
+mod preflight;
+mod roles;
+mod session;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,6 +30,8 @@ Examples:
   Take over from MetalLB and kube-proxy, and give the cluster back:
     ferrolb migrate apply
     ferrolb migrate undo
+  Remove them for good, after a takeover:
+    ferrolb migrate finish
   See what kube-proxy left on this node, then remove it:
     ferrolb migrate clean
     ferrolb migrate clean --yes
@@ -45,7 +51,10 @@ pub(crate) enum Migrate {
     Apply(apply::ApplyArgs),
     /// Give the cluster back to MetalLB and kube-proxy
     #[command(after_help = apply::EXAMPLES)]
-    Undo(apply::ApplyArgs),
+    Undo(apply::UndoArgs),
+    /// Back up and remove MetalLB and kube-proxy, keeping pools and CRDs
+    #[command(after_help = finish::EXAMPLES)]
+    Finish(finish::FinishArgs),
     /// Answer `migrate apply` on a node
     #[command(hide = true, after_help = apply::EXAMPLES)]
     Inspect(inspect::InspectArgs),
@@ -64,8 +73,8 @@ Examples:
 
 It changes nothing. A line marked `warn` has something to do, and the command
 for it. With a line marked `FAULT`, Services would lose their traffic. It finds
-DaemonSets, Deployments, static Pods and the kube-proxy of k3s, but no program
-that a machine starts by itself.
+DaemonSets, Deployments, static Pods and the kube-proxy of k3s, RKE2 and
+MicroK8s. Only `ferrolb migrate apply --print` inspects the nodes themselves.
 
 Exit codes: 0 done, 1 the API server did not answer or refused, 2 a mistake in
 the arguments, 3 there is a fault.";

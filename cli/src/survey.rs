@@ -1,9 +1,11 @@
 //! Surveys the cluster components that ferrolb replaces, needs or consists of. `ferrolb check` and `ferrolb migrate check` evaluate
 //! the result.
 
-mod distribution;
+mod annotations;
+pub(crate) mod distribution;
 mod external_ips;
 pub(crate) mod facts;
+mod foreign;
 mod frr;
 pub(crate) mod judge;
 mod kube_proxy;
@@ -14,13 +16,16 @@ mod targets;
 mod tests;
 mod way_back;
 
+use ferrolb_node::coexist::built_in::BuiltIn;
+use ferrolb_node::coexist::follow;
 pub(crate) use ferrolb_node::coexist::workload;
+use ferrolb_node::internal::roles::{CONFIG_MAP, Record};
 use ferrolb_source::cluster::access::Connection;
 use ferrolb_source::proxy_config::KUBEADM;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::ListParams;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, ResourceExt};
 
 use self::distribution::Distribution;
 use self::facts::{EXCLUDE_LABEL, Node, Survey, Webhook};
@@ -35,7 +40,7 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
     let list = async |group: &str, kind: &str| {
         let right = format!("list {}s.{group}", kind.to_lowercase());
         let right = right.trim_end_matches('.').to_owned();
-        let listed = objects(client, group, kind)
+        let listed = follow::api(client, group, kind, None)
             .list(&ListParams::default())
             .await;
         listed.map_err(failed(right))
@@ -64,7 +69,12 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
         .iter()
         .filter_map(|hook| Webhook::of_metallb(hook, &services))
         .collect();
-    let definitions = objects(client, "apiextensions.k8s.io", "CustomResourceDefinition");
+    let definitions = follow::api(
+        client,
+        "apiextensions.k8s.io",
+        "CustomResourceDefinition",
+        None,
+    );
     for definition in ferrolb_api::crd::definition::all() {
         let name = definition["metadata"]["name"].as_str().unwrap_or_default();
         let right = "get customresourcedefinitions.apiextensions.k8s.io".to_owned();
@@ -99,6 +109,9 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
         for_bgp.extend(all.into_iter().map(|object| (kind, object)));
     }
     survey.bgp_refusals = losses::bgp_refusals(&for_bgp, legacy.as_deref());
+    let pools = within(pool_namespace, "metallb.io", "v1beta1", "IPAddressPool").await?;
+    survey.foreign = foreign::statuses(&services, &pools, legacy.as_deref());
+    survey.ignored_annotations = annotations::ignored(&services);
     pool_namespace.clone_into(&mut survey.pool_namespace);
     let [system, name, key] = KUBEADM;
     let pods = within(system, "", "v1", "Pod").await?;
@@ -125,6 +138,8 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
     let kubeadm = config(system, "kubeadm-config").await?;
     let kubeadm = kubeadm.get("ClusterConfiguration").map(String::as_str);
     survey.distribution = Distribution::of(&nodes, kubeadm);
+    let mut settings = nodes.iter().filter_map(BuiltIn::of);
+    survey.has_built_in_proxy = settings.any(|setting| setting == BuiltIn::Enabled);
     survey.kubeadm = kubeadm.map(str::to_owned);
     let is_linux = |node: &Node| {
         node.labels
@@ -138,11 +153,27 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
         .map(|node| node.labels.contains_key(EXCLUDE_LABEL))
         .collect();
     survey.way_back = way_back::warnings(&services, &survey.nodes);
+    let own = survey.workloads.iter().find(|w| w.program.is_ferrolb());
+    if let Some(key) = own.map(|w| w.key.clone()) {
+        read_record(connection, key.namespace(), &mut survey).await?;
+    }
     Ok(survey)
 }
 
-/// An untyped API for a kind in all namespaces. Typed APIs would add their decoders to the binary.
-fn objects(client: &Client, group: &str, kind: &str) -> Api<DynamicObject> {
-    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
-    Api::all_with(client.clone(), &resource)
+/// Adds the roles record of the installation in `namespace` to a survey.
+pub(crate) async fn read_record(
+    connection: &Connection,
+    namespace: &str,
+    survey: &mut Survey,
+) -> Result<(), Error> {
+    let maps = Api::<ConfigMap>::namespaced(connection.client.clone(), namespace);
+    let right = format!("get configmaps in namespace {namespace}");
+    let map = maps.get_opt(CONFIG_MAP).await;
+    let map = map.map_err(|error| api::failed(connection, &error, &right))?;
+    let image = map
+        .as_ref()
+        .and_then(|map| map.annotations().get("ferrolb.io/image"));
+    survey.last_image = image.cloned();
+    survey.record = map.map(|map| Record(map.data.unwrap_or_default()));
+    Ok(())
 }

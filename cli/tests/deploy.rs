@@ -137,6 +137,7 @@ fn the_charts_have_copies_of_the_manifests_and_no_links() {
         ("crds/crds.yaml", "ferrolb/files/crds.yaml"),
         ("base/inherit.yaml", "ferrolb/files/inherit.yaml"),
         ("base/node.yaml", "ferrolb/files/node.yaml"),
+        ("base/records.yaml", "ferrolb/files/records.yaml"),
         ("base/rbac.yaml", "ferrolb/files/rbac.yaml"),
         ("pod-weights/rbac.yaml", "ferrolb/files/pod-weights.yaml"),
         ("ui/rbac.yaml", "ferrolb/files/ui.yaml"),
@@ -257,7 +258,16 @@ fn the_rights_are_those_that_are_used() {
         );
         // What is written; the cluster tier finds all of it, and no more, in the log of the API server (rights.rs).
         uses("", "events.k8s.io", "events", "", &["create", "patch"]);
+        uses(
+            SYSTEM,
+            "",
+            "configmaps",
+            "ferrolb-roles",
+            &["list", "watch"],
+        );
+        uses(SYSTEM, "coordination.k8s.io", "leases", "", &["list"]);
         if account == "controller" {
+            uses(SYSTEM, "", "configmaps", "ferrolb-api-servers", &["patch"]);
             uses("", "", "services/status", "", &["patch"]);
             let (namespace, group) = (METALLB_NAMESPACE, "metallb.io");
             for unused in [
@@ -351,8 +361,9 @@ fn starts(container: &Value) {
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
     let listed = container["env"].as_array().into_iter().flatten();
     for variable in listed.map(|v| text(&v["name"])) {
-        // That one is read without an option.
-        let known = variable == "POD_NAMESPACE" || help.contains(&format!("[env: {variable}="));
+        // These two are read without an option.
+        let known = ["POD_NAMESPACE", "FERROLB_API_SERVERS"].contains(&&*variable)
+            || help.contains(&format!("[env: {variable}="));
         assert!(known, "{variable}: {help}");
     }
     // The state is made where it is missing, which comes before the first look at the cluster: not on this machine.

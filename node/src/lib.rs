@@ -61,6 +61,7 @@ pub use crate::compat::config::{Config, run, run_with};
 /// Items for ferrolb's other crates. Unstable: they may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::coexist::record as roles;
     pub use crate::coexist::supervisor::run_agent;
     pub use crate::config::agent::AgentConfig;
     pub use crate::control_plane::config::ControlPlaneConfig;

@@ -13,6 +13,7 @@ use ferrolb_api::view::Probe;
 use ferrolb_proxy::internal::{KubeProxy, Leftovers, leftover_table};
 use ferrolb_source::probes::{self, get};
 use ferrolb_speaker::run::Check;
+use futures_util::future::join_all;
 use smol_str::ToSmolStr;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{info, warn};
@@ -26,7 +27,7 @@ const ABSENT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many consecutive 503 responses mark the other proxy as unhealthy. One is enough if it has never been healthy.
 const FAILURE_THRESHOLD: u32 = 3;
 /// How long a previously responsive proxy may be silent before it counts as unhealthy.
-pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the other proxy to program a new endpoint. kube-proxy syncs at most once a second.
 const ENDPOINT_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a Service's health check port is polled while waiting for a new endpoint.
@@ -205,8 +206,13 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     Health::Serving
 }
 
+/// Whether a ClusterIP accepts connections. After a failure, more are tried, because the proxy may have chosen an endpoint that is down.
+pub(crate) async fn serves(at: SocketAddr) -> bool {
+    accepts(at).await || join_all([at; 16].map(accepts)).await.contains(&true)
+}
+
 /// Whether a TCP connection to `at` succeeds.
-pub(crate) async fn accepts(at: SocketAddr) -> bool {
+async fn accepts(at: SocketAddr) -> bool {
     let probe = Probe {
         timeout: HEALTH_CHECK_INTERVAL,
         ..Probe::new(at.ip().to_smolstr(), at.port(), None)

@@ -156,6 +156,10 @@ pub(crate) async fn start(
                 tasks,
             )
             .await?;
+            if launch.has_proxy_ports() {
+                let (snapshot, removes) = (part.snapshot.clone(), launch.replaces_kube_proxy);
+                tokio::spawn(stale_rules::log_kube_proxy(snapshot, removes));
+            }
             if launch.replaces_kube_proxy {
                 tokio::spawn(stale_rules::remove_those_of_kube_proxy(
                     part.snapshot.clone(),
@@ -164,8 +168,10 @@ pub(crate) async fn start(
             (Some(part), Some(programmed))
         }
         None => {
-            // An announce-only agent may have no permission to read nftables.
-            if let Ok(Some(leftover)) = ferrolb_proxy::internal::leftover_table().await {
+            // With `--coexist`, the agent removes its rules itself. An announce-only agent may have no permission to read them.
+            if launch.role.is_none()
+                && let Ok(Some(leftover)) = ferrolb_proxy::internal::leftover_table().await
+            {
                 warn!("{leftover}");
             }
             (None, None)
@@ -198,7 +204,7 @@ pub(crate) async fn start(
     let beside = other_proxy::of(args);
     let serves = OptionFuture::from(beside.map(other_proxy::watch)).await;
     let (tell_no_proxy, no_proxy) = watch::channel(None);
-    if proxy.is_some() && launch.role.is_some() && !launch.knows_server {
+    if proxy.is_some() && launch.role.is_some() && !launch.knows_server() {
         tell_no_proxy.send_replace(Some(stale_rules::no_server(identity.me())));
     }
     if let Some(healthz) = beside {

@@ -11,12 +11,14 @@ use ferrolb_proxy::internal::{KubeProxy, LinuxConfig, remove_datapath};
 use ferrolb_proxy::snapshot::Snapshot;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::lock;
 use crate::other_proxy::{self, Health};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The polling interval for a proxy without a health port, such as Cilium.
+const THIRD_PROXY_INTERVAL: Duration = Duration::from_secs(15);
 /// How many consecutive health checks of the other proxy must agree. kube-proxy syncs its two IP families one after the other, and may
 /// restart.
 const MIN_EQUAL_ANSWERS: u32 = 3;
@@ -43,7 +45,7 @@ pub(crate) fn api_service() -> Option<SocketAddr> {
     Some(SocketAddr::new(host, port))
 }
 
-/// Polls the other proxy, removes ferrolb's rules once it serves, and reports its absence. Ends if it merely has no health port.
+/// Polls the other proxy, removes ferrolb's rules once it serves, and reports its absence.
 pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>>) {
     let (mut last, mut equal, mut has_answered) = (Health::Silent, 0_u32, false);
     let mut has_own_rules = true;
@@ -73,7 +75,10 @@ pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>
                 tell.send_replace(problem);
             }
             if !has_answered && tell.borrow().is_none() {
-                return;
+                if other.api_service.is_none() {
+                    return;
+                }
+                sleep(THIRD_PROXY_INTERVAL).await;
             }
         }
         sleep(POLL_INTERVAL).await;
@@ -109,7 +114,7 @@ impl OtherProxy {
             if other_proxy::is_kube_proxy(Some(self.healthz)).await {
                 return None;
             }
-            match other_proxy::accepts(address).await {
+            match other_proxy::serves(address).await {
                 true if other_proxy::rules_of_kube_proxy().await?.is_empty() => return None,
                 true => {
                     "kube-proxy's old rules decide (beside a third proxy, `ferrolb migrate clean --yes --force` removes them)"
@@ -119,7 +124,7 @@ impl OtherProxy {
         };
         let text = format!(
             "this node has no service proxy: none says at {} that it serves, and {evidence}. Start kube-proxy (`ferrolb migrate undo`), or let ferrolb \
-             be the proxy (Helm: proxy=auto, and `server` if the chart cannot find it). If your proxy answers elsewhere, set \
+             be the proxy (`ferrolb migrate apply`, with the Helm value proxy=auto). If your proxy answers elsewhere, set \
              --other-proxy-healthz",
             self.healthz
         );
@@ -137,6 +142,28 @@ pub(crate) fn no_server(node: &str) -> Problem {
     let text = "after its next boot this node has no service proxy, because ferrolb reaches the API server through its own rules: set the \
                 chart's value `server` (--server) to the API server's own address";
     problem(node, kinds::NO_PROXY, text)
+}
+
+/// Whether a problem of the proxy is about kube-proxy's rules, which are expected while the two proxies share a node.
+pub(crate) fn is_about_kube_proxy(problem: &Problem) -> bool {
+    let all = [kinds::KUBE_PROXY_RUNS, kinds::LEFT_BY_KUBE_PROXY];
+    matches!(&problem.cause, Cause::Reported { problem, .. } if all.contains(&problem.as_str()))
+}
+
+/// Logs kube-proxy's rules on a node whose only proxy should be ferrolb. `removes_leftovers`: the user need not act on old rules.
+pub(crate) async fn log_kube_proxy(mut proxy: watch::Receiver<Snapshot>, removes_leftovers: bool) {
+    let mut last = None;
+    proxy.mark_changed();
+    while proxy.changed().await.is_ok() {
+        let snapshot = proxy.borrow().clone();
+        let found = snapshot.problems.iter().find(|p| is_about_kube_proxy(p));
+        match found.filter(|_| found != last.as_ref()) {
+            Some(problem) if snapshot.kube_proxy().is_some() => error!("{problem}"),
+            Some(problem) if !removes_leftovers => warn!("{problem}"),
+            _ => {}
+        }
+        last = found.cloned();
+    }
 }
 
 /// Removes kube-proxy's rules after the first pass of ferrolb's proxy. The proxy reports any rules that remain.

@@ -195,6 +195,8 @@ async fn from_cluster(
         pool_namespace: Some(args.namespace.clone()),
         ..Settings::default()
     };
+    let keeps_foreign = launch.keeps_foreign.clone();
+    let keeps_foreign = keeps_foreign.unwrap_or_else(|| watch::channel(false).1);
     let inherits = args.inherit && args.proxy.is_ours() && args.proxy_config.is_none();
     let (source, from) = (
         ConfigOverride::new(source, given).for_proxy(args.proxy),
@@ -210,7 +212,8 @@ async fn from_cluster(
             // This runs after the first list, when the API server is known to be reachable.
             let known = known::read(&client, &args.namespace, args.class.as_deref()).await;
             let settings = Settings { known, ..settings };
-            Ok(Observed::new(settings).on(me).telling(found))
+            let observed = Observed::new(settings).keeping_foreign(keeps_foreign);
+            Ok(observed.on(me).telling(found))
         },
     )
     .await
@@ -233,7 +236,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     mut signals: Signals,
     authority: impl AsyncFnOnce(&str) -> Result<A, Error>,
 ) -> Result<(), Error> {
-    let mut proxy = ProxyChoice::of(args.proxy).await.map_err(Error::failed)?;
+    let mut proxy = ProxyChoice::for_agent(args).await.map_err(Error::failed)?;
     proxy.reason = launch.reason.or(proxy.reason);
     let (socket, _file) =
         socket::StatusSocket::bind(&args.socket, args.socket_group.as_deref()).await?;

@@ -1,22 +1,19 @@
 //! `ferrolb migrate apply` and `ferrolb migrate undo`: run the preflight checks, show the plan, ask for confirmation, and execute.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
-use ferrolb_api::ObjectKey;
-use ferrolb_api::quote::harmless;
-use ferrolb_source::decode::METALLB_NAMESPACE;
+use clap::{Args, ValueEnum};
 
 use super::cluster::{Cluster, within};
-use super::plan::{Change, Goal, Side, Step, plan};
-use crate::args::{seconds, service_key};
-use crate::error::{Error, print};
+use super::plan::{Change, Goal, Step};
+use super::preflight::{self, finding};
+use super::roles::{Migration, Nodes, Planner};
+use super::session::{Session, SessionArgs, confirm, say};
+use crate::api;
+use crate::args::Proxy;
+use crate::error::Error;
 use crate::steps::{self, CheckStep, Mark};
-use crate::survey::facts::Survey;
-use crate::survey::workload::{Program, Workload};
-use crate::{api, survey};
+use crate::survey::judge::is_in_ipvs_mode;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -38,116 +35,151 @@ const ABSENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
-    /// Kubeconfig of the cluster [default: $KUBECONFIG, or ~/.kube/config]
-    #[arg(long, value_name = "FILE", num_args = 0..=1)]
-    kubeconfig: Option<Option<PathBuf>>,
+    #[command(flatten)]
+    session: SessionArgs,
 
-    /// Context in the kubeconfig [default: its current one]
-    #[arg(long, value_name = "NAME")]
-    context: Option<String>,
+    /// Datapath for the nodes that ferrolb takes over, or none to keep kube-proxy
+    /// [default: the chart's value `proxy`]
+    #[arg(long, value_enum)]
+    proxy: Option<Proxy>,
 
-    /// Headless Service that selects the pods of `ferrolb node`
-    #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key)]
-    agents_service: ObjectKey,
-
-    /// Do not ask
-    #[arg(short, long)]
-    yes: bool,
-
-    /// Print the changes as commands of kubectl, and make none
-    #[arg(long, conflicts_with = "yes")]
-    print: bool,
-
-    /// Go on although a firewall has the policy DROP, because its rules accept
-    /// the traffic of Services
+    /// Continue although a firewall has a DROP policy, because its rules accept
+    /// Service traffic
     #[arg(long)]
     trust_firewall: bool,
-
-    /// How long one step may take for a node
-    #[arg(long, value_name = "SECONDS", default_value = "180", value_parser = seconds)]
-    timeout: Duration,
 }
 
-pub(crate) fn main(args: &ApplyArgs, to: Side) -> Result<(), Error> {
-    api::runtime()?.block_on(migrate(args, to))
+#[derive(Debug, Args)]
+pub(crate) struct UndoArgs {
+    #[command(flatten)]
+    session: SessionArgs,
+
+    /// No effect; accepted so that `apply` and `undo` can share their arguments
+    #[arg(long)]
+    trust_firewall: bool,
 }
 
-/// Prints a line, sanitised for the terminal because it may contain names from the cluster.
-fn say(line: &str) -> Result<(), Error> {
-    print(format!("{}\n", harmless(line)).as_bytes())
+pub(crate) fn apply(args: &ApplyArgs) -> Result<(), Error> {
+    api::runtime()?.block_on(take_over(args))
 }
 
-async fn migrate(args: &ApplyArgs, to: Side) -> Result<(), Error> {
-    let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone()).await?;
-    let mut survey = survey::take(&connection, METALLB_NAMESPACE).await?;
-    let own = own_workloads(&survey, args.agents_service.namespace());
-    let Some(agents) = own.iter().find(|w| w.kind == "DaemonSet" && w.coexists) else {
-        return Err(Error::Failed(format!(
-            "namespace {} has no agents of this version, and they do the work on the nodes: install or upgrade ferrolb, or name its \
-             namespace with --agents-service",
-            args.agents_service.namespace()
+pub(crate) fn undo(args: &UndoArgs) -> Result<(), Error> {
+    api::runtime()?.block_on(roll_back(&args.session))
+}
+
+fn no_agents(namespace: &str) -> Error {
+    Error::Failed(format!(
+        "namespace {namespace} has no agents and ConfigMap ferrolb-roles of this version: install or upgrade ferrolb, or name its \
+         namespace with --agents-service"
+    ))
+}
+
+async fn take_over(args: &ApplyArgs) -> Result<(), Error> {
+    let session = Session::open(&args.session).await?;
+    let (survey, namespace) = (&session.survey, args.session.agents_service.namespace());
+    let agents = session.agents().filter(|_| survey.record.is_some());
+    let installed = agents
+        .ok_or_else(|| no_agents(namespace))?
+        .flags
+        .get("proxy");
+    let installed = Proxy::from_str(installed.unwrap_or("ipvs"), false).map_err(Error::Failed)?;
+    let proxy = args.proxy.unwrap_or(installed);
+    let name = proxy.mode().name();
+    if installed != Proxy::Auto && ![installed, Proxy::None].contains(&proxy) {
+        let installed = installed.mode().name();
+        return Err(Error::Usage(format!(
+            "--proxy {name} contradicts the agents' --proxy={installed}: set the chart's value `proxy` to {name} first"
         )));
-    };
-    if let Some(namespace) = agents.flags.get("namespace") {
-        survey = survey::take(&connection, namespace).await?;
     }
-    // A MetalLB for another class keeps running, so its webhooks must stay on.
-    let is_foreign =
-        |w: &Workload| w.program == Program::MetalLbController && w.class() != agents.class();
-    if survey.workloads.iter().any(is_foreign) {
-        survey.webhooks.clear();
-    }
-    let replaces_proxy = agents.program == Program::Node;
-    let steps = plan(&survey, to, agents.class(), replaces_proxy);
-    let changes_proxy = steps
-        .iter()
-        .any(|step| matches!(step.goal, Goal::Proxy(..)));
-    let mut cluster = Cluster {
-        connection: &connection,
-        survey: &survey,
-        agents: args.agents_service.clone(),
-        absent: BTreeSet::new(),
-        timeout: args.timeout,
-    };
+    let cluster = Cluster::new(&session, &args.session);
     eprintln!("Waiting for ferrolb's pods, and checking each node.");
-    let mut findings = Vec::new();
-    if to == Side::Ferrolb {
-        let ready = Goal::Workloads(own.clone());
-        within(args.timeout, async || cluster.check(&ready).await)
-            .await
-            .map_err(Error::Failed)?;
-        findings = survey::judge::takeover(&survey, agents.class(), replaces_proxy);
-        let proxy = changes_proxy.then(|| agents.flags.get("proxy").unwrap_or("ipvs"));
-        for node in &survey.nodes {
-            findings.extend(check_node(&cluster, &node.name, proxy, args).await);
-        }
-    } else {
-        findings.extend(
-            survey
-                .way_back
-                .iter()
-                .map(|says| finding(Mark::Warning, says.clone())),
-        );
-        for node in survey.nodes.iter().map(|node| &node.name) {
-            let says = match within(ABSENCE_TIMEOUT, async || cluster.inspect(node, &[]).await)
-                .await
-            {
-                Ok(found) if found.is_proxy && !changes_proxy => {
-                    format!(
-                        "no kube-proxy serves node {node}, so ferrolb stays its proxy: start one before you uninstall ferrolb"
-                    )
-                }
-                Ok(_) => continue,
-                Err(why) => {
-                    cluster.absent.insert(node.clone());
-                    format!(
-                        "{why}. ferrolb's rules stay there until its agent runs, the node boots, or you run `ferrolb cleanup` on it"
-                    )
-                }
-            };
-            findings.push(finding(Mark::Warning, says));
+    let ready = Goal::Workloads(session.own.clone());
+    let ready = within(cluster.timeout, async || cluster.check(&ready).await);
+    ready.await.map_err(Error::Failed)?;
+    let (mut nodes, mut findings) = (Nodes::new(), Vec::new());
+    for node in &survey.nodes {
+        // The datapath of an interrupted or unfinished migration stays.
+        let recorded = survey
+            .record
+            .as_ref()
+            .and_then(|record| record.datapath(&node.name));
+        let recorded = recorded.filter(|_| args.proxy.is_none() && installed == Proxy::Auto);
+        let mode = recorded.unwrap_or(proxy.mode());
+        // Retry on faults: an agent that has just changed its role is briefly unreachable for the other members.
+        match within(ABSENCE_TIMEOUT, async || {
+            cluster.preflight(&node.name, mode).await
+        })
+        .await
+        {
+            Ok(found) => drop(nodes.insert(node.name.clone(), found)),
+            Err(why) => findings.push(finding(Mark::Fault, why)),
         }
     }
+    let migration = Planner::new(survey, &nodes, session.class(), namespace).takeover(proxy);
+    findings.extend(preflight::takeover(
+        survey,
+        &nodes,
+        session.class(),
+        &migration,
+        args.trust_firewall,
+    ));
+    let success = "ferrolb has taken over. `ferrolb migrate undo` rolls back, and `ferrolb migrate finish` removes what was replaced.";
+    run(&cluster, &args.session, findings, &migration, success).await
+}
+
+async fn roll_back(args: &SessionArgs) -> Result<(), Error> {
+    let session = Session::open(args).await?;
+    let (survey, namespace) = (&session.survey, args.agents_service.namespace());
+    if session.agents().is_none() && survey.workloads.iter().any(|w| w.program.is_ferrolb()) {
+        return Err(no_agents(namespace));
+    }
+    let mut cluster = Cluster::new(&session, args);
+    let (mut nodes, mut warnings) = (Nodes::new(), survey.way_back.clone());
+    for node in survey.nodes.iter().filter(|_| session.agents().is_some()) {
+        match within(ABSENCE_TIMEOUT, async || {
+            cluster.inspect(&node.name, &[]).await
+        })
+        .await
+        {
+            Ok(found) => drop(nodes.insert(node.name.clone(), found)),
+            Err(why) => warnings.push(why),
+        }
+    }
+    let names = survey.nodes.iter().map(|node| node.name.clone());
+    cluster.absent = names.filter(|name| !nodes.contains_key(name)).collect();
+    let mut migration = Planner::new(survey, &nodes, session.class(), namespace).rollback();
+    let image = session.agents().and_then(|agents| agents.images.first());
+    let image = image
+        .or(survey.last_image.as_ref())
+        .map_or("FERROLB_IMAGE", String::as_str);
+    let keep = if is_in_ipvs_mode(survey) == Some(true) {
+        " --keep-ipvs"
+    } else {
+        ""
+    };
+    migration.remaining.extend(cluster.absent.iter().map(|node| {
+        format!(
+            "No agent responds on node {node}, so ferrolb's stale rules may override kube-proxy's. Once kube-proxy runs there, reboot the node \
+             or run: kubectl debug node/{node} --attach --profile=sysadmin --image={image} -- /ferrolb cleanup --state /host/var/lib/ferrolb{keep}"
+        )
+    }));
+    let findings = warnings
+        .into_iter()
+        .map(|says| finding(Mark::Warning, says));
+    let success = "MetalLB and the previous service proxy serve again.";
+    run(&cluster, args, findings.collect(), &migration, success).await
+}
+
+/// Shows the findings and the plan, and executes the plan. `success` is printed only if no work remains.
+async fn run(
+    cluster: &Cluster<'_>,
+    args: &SessionArgs,
+    mut findings: Vec<CheckStep>,
+    Migration {
+        steps, remaining, ..
+    }: &Migration,
+    success: &str,
+) -> Result<(), Error> {
     if steps
         .iter()
         .any(|step| matches!(step.goal, Goal::Session(..)))
@@ -162,73 +194,27 @@ async fn migrate(args: &ApplyArgs, to: Side) -> Result<(), Error> {
         return Err(Error::Lacking);
     }
     if args.print {
-        return print_commands(&steps);
+        print_commands(steps)?;
+        return remaining
+            .iter()
+            .try_for_each(|text| say(&format!("# {text}")));
     }
-    if steps.is_empty() {
-        return say("There is nothing to change.");
+    if !steps.is_empty() {
+        confirm(
+            steps.iter().map(|step| &step.title),
+            &cluster.connection.server,
+            args.yes,
+        )?;
+        carry_out(cluster, steps).await?;
     }
-    confirm(&steps, &connection.server, args.yes)?;
-    carry_out(&cluster, &steps).await?;
-    say(match to {
-        Side::Ferrolb => "ferrolb has taken over. `ferrolb migrate undo` gives the cluster back.",
-        Side::Others => "What ferrolb had replaced serves again.",
-    })
-}
-
-fn own_workloads(survey: &Survey, namespace: &str) -> Vec<Workload> {
-    let programs = [Program::Controller, Program::Node, Program::Announcer];
-    let all = survey
-        .workloads
+    say(match (steps.is_empty(), remaining.is_empty()) {
+        (true, true) => "There is nothing to change.",
+        (false, true) => success,
+        (_, false) => "This command has done all that it can. What remains:",
+    })?;
+    remaining
         .iter()
-        .filter(|w| programs.contains(&w.program));
-    all.filter(|w| w.key.namespace() == namespace)
-        .cloned()
-        .collect()
-}
-
-fn finding(mark: Mark, says: String) -> CheckStep {
-    steps::step("the nodes are ready", mark, Some(says))
-}
-
-/// The faults that forbid a takeover on one node. `proxy`: the agents' `--proxy`, if they are to replace kube-proxy.
-async fn check_node(
-    cluster: &Cluster<'_>,
-    node: &str,
-    proxy: Option<&str>,
-    args: &ApplyArgs,
-) -> Vec<CheckStep> {
-    let arguments = [format!("--proxy={}", proxy.unwrap_or("none"))];
-    // Retry on faults: an agent that has just changed its role is briefly unreachable for the other members.
-    let faultless = async || {
-        let found = cluster.inspect(node, &arguments).await?;
-        match found.faults.is_empty() {
-            true => Ok(found),
-            false => Err(format!("node {node}: {}", found.faults.join(". "))),
-        }
-    };
-    let found = match within(ABSENCE_TIMEOUT, faultless).await {
-        Ok(found) => found,
-        Err(why) => return vec![finding(Mark::Fault, why)],
-    };
-    let mut faults = Vec::new();
-    if proxy.is_none() {
-        faults.extend(found.no_proxy);
-    } else if !found.knows_server {
-        faults.push(format!(
-            "node {node}: its agent reaches the API server through kube-proxy: set the chart's value `server` to an address at which the \
-             nodes reach it directly, perhaps {}",
-            cluster.connection.server.trim_end_matches('/')
-        ));
-    }
-    if let Some(firewall) = found.firewall.filter(|_| !args.trust_firewall) {
-        faults.push(format!(
-            "node {node}: {firewall}. Once it has such a rule, add --trust-firewall"
-        ));
-    }
-    faults
-        .into_iter()
-        .map(|says| finding(Mark::Fault, says))
-        .collect()
+        .try_for_each(|text| say(&format!("  - {text}")))
 }
 
 fn print_commands(steps: &[Step]) -> Result<(), Error> {
@@ -247,25 +233,6 @@ fn print_commands(steps: &[Step]) -> Result<(), Error> {
         }
     }
     Ok(())
-}
-
-fn confirm(steps: &[Step], server: &str, yes: bool) -> Result<(), Error> {
-    say(&format!("The plan for the cluster at {server}"))?;
-    for (number, step) in (1..).zip(steps) {
-        say(&format!("{number:>4}. {}", step.title))?;
-    }
-    if yes {
-        return Ok(());
-    }
-    say("Go on? [y/N]")?;
-    let mut answer = String::new();
-    std::io::stdin()
-        .read_line(&mut answer)
-        .map_err(Error::failed)?;
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Error::failed("nothing was changed: answer y, or add --yes")),
-    }
 }
 
 async fn carry_out(cluster: &Cluster<'_>, steps: &[Step]) -> Result<(), Error> {

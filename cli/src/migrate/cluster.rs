@@ -5,14 +5,18 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use ferrolb_api::ObjectKey;
+use ferrolb_node::ProxyMode;
+use ferrolb_node::coexist::follow;
 use ferrolb_source::cluster::access::{Connection, refusal};
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::core::DynamicObject;
 
 use super::inspect::{self, Inspection};
 use super::plan::{Change, Goal, Side, Step};
+use super::session::{Session, SessionArgs};
 use crate::explain::run_on_node;
+use crate::survey;
 use crate::survey::facts::Survey;
 use crate::survey::workload::{self, Workload};
 
@@ -33,6 +37,7 @@ pub(super) struct Cluster<'a> {
     pub(super) agents: ObjectKey,
     /// The nodes whose agents do not answer. Steps change them without waiting for the result.
     pub(super) absent: BTreeSet<String>,
+    pub(super) has_agents: bool,
     pub(super) timeout: Duration,
 }
 
@@ -50,7 +55,18 @@ pub(super) async fn within<T>(
     }
 }
 
-impl Cluster<'_> {
+impl<'a> Cluster<'a> {
+    pub(super) fn new(session: &'a Session, args: &SessionArgs) -> Self {
+        Self {
+            connection: &session.connection,
+            survey: &session.survey,
+            agents: args.agents_service.clone(),
+            absent: BTreeSet::new(),
+            has_agents: session.agents().is_some(),
+            timeout: args.timeout,
+        }
+    }
+
     /// Applies a step and waits for its goal. A reversible step fails if a target that accepted connections before no longer does.
     pub(super) async fn take(&self, step: &Step) -> Result<(), String> {
         let node = match &step.goal {
@@ -101,11 +117,8 @@ impl Cluster<'_> {
             "ValidatingWebhookConfiguration" => "admissionregistration.k8s.io",
             _ => "",
         };
-        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
-        match namespace {
-            "" => Api::all_with(self.connection.client.clone(), &resource),
-            _ => Api::namespaced_with(self.connection.client.clone(), namespace, &resource),
-        }
+        let namespace = Some(namespace).filter(|name| !name.is_empty());
+        follow::api(&self.connection.client, group, kind, namespace)
     }
 
     async fn patch(&self, Change { kind, key, patch }: &Change) -> Result<(), String> {
@@ -153,6 +166,37 @@ impl Cluster<'_> {
             Some(why) => Err(format!("node {node}: {why}")),
             None => Ok(found),
         }
+    }
+
+    /// Inspects a node, including its support for a datapath. Fails on a fault that forbids a takeover.
+    pub(super) async fn preflight(
+        &self,
+        node: &str,
+        proxy: ProxyMode,
+    ) -> Result<Inspection, String> {
+        // Without `server`, an agent can start after a reboot only if it reaches one of the stored API servers.
+        let maps = self.api("ConfigMap", self.agents.namespace());
+        let stored = maps.get("ferrolb-api-servers").await.ok();
+        let servers = stored
+            .iter()
+            .filter_map(|map| map.data["data"]["endpoints"].as_str());
+        let mut arguments = vec![format!("--proxy={}", proxy.name())];
+        arguments.extend(
+            servers
+                .flat_map(|text| text.split_terminator(','))
+                .map(str::to_owned),
+        );
+        let mut found = self.inspect(node, &arguments).await?;
+        found.knows_server |= !found.reachable.is_empty();
+        if !found.follows_record {
+            return Err(format!(
+                "node {node}: its agent is of an earlier version: upgrade the image"
+            ));
+        }
+        if !found.faults.is_empty() {
+            return Err(format!("node {node}: {}", found.faults.join(". ")));
+        }
+        Ok(found)
     }
 
     /// Tries connections through a node: from the node itself, from another node, and from this machine.
@@ -213,7 +257,7 @@ impl Cluster<'_> {
                 let found = self.inspect(node, &[]).await?;
                 if found.is_proxy || found.has_own_rules {
                     return Err(format!(
-                        "node {node}: kube-proxy does not serve: see the log of its pod there"
+                        "node {node}: kube-proxy does not serve: check that it runs there, and see its log"
                     ));
                 }
                 found.no_proxy.map_or(Ok(()), Err)
@@ -229,6 +273,17 @@ impl Cluster<'_> {
                 found
                     .no_session
                     .map_or(Ok(()), |why| Err(format!("node {node}: {why}")))
+            }
+            Goal::Allocation(class) => {
+                let now = survey::take(self.connection, &self.survey.pool_namespace).await;
+                let mut foreign = now.map_err(|error| error.to_string())?.foreign.into_iter();
+                let contested = foreign.find(|one| !one.is_kept && one.class == *class);
+                contested.map_or(Ok(()), |one| {
+                    Err(format!(
+                        "Service {} still has the status that {} wrote: stop that controller",
+                        one.service, one.manager
+                    ))
+                })
             }
             Goal::Announcements(side) => {
                 let mut unannounced = Vec::new();
@@ -265,7 +320,8 @@ impl Cluster<'_> {
                 object.map_err(|error| refusal(&error, &format!("get {before}")).to_string())?;
             let now = workload::read(before.kind, &object)
                 .ok_or(format!("{before} runs another program now"))?;
-            let excused = if now.kind == "DaemonSet" {
+            // After an uninstall, a missing agent does not mean that its node is down.
+            let excused = if now.kind == "DaemonSet" && self.has_agents {
                 self.absent.len() as u64
             } else {
                 0

@@ -11,7 +11,7 @@ use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::SessionState;
 use ferrolb_node::config::DEFAULT_SOCKET;
 use ferrolb_node::internal::status::{AddressStatus, absent_members};
-use ferrolb_proxy::internal::leftover_table;
+use ferrolb_proxy::internal::{KubeProxy, leftover_table};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -44,6 +44,15 @@ pub(super) struct Inspection {
     pub(super) speaks_bgp: bool,
     pub(super) knows_server: bool,
     pub(super) has_own_rules: bool,
+    /// False for agents of earlier releases, which do not read the roles record.
+    pub(super) follows_record: bool,
+    /// The kernel has kube-proxy's rules.
+    pub(super) has_kube_proxy: bool,
+    /// The datapath that the agent would use with the requested `--proxy`.
+    pub(super) datapath: Option<String>,
+    pub(super) datapath_reason: Option<String>,
+    /// Why `--proxy auto` finds no datapath that the host supports.
+    pub(super) no_datapath: Option<String>,
     /// Why the agent is not ready.
     pub(super) unready: Option<String>,
     pub(super) no_proxy: Option<String>,
@@ -81,6 +90,7 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
         announces: node.announces,
         speaks_bgp: node.speaks_bgp,
         knows_server: node.knows_server,
+        follows_record: true,
         no_proxy: problem(kinds::NO_PROXY),
         no_session: node.peers.first().filter(|_| !has_session).map(|peer| {
             let why = peer
@@ -106,16 +116,36 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
     api::runtime()?.block_on(async {
         found.has_own_rules = matches!(leftover_table().await, Ok(Some(_)));
         found.reachable = reachable(&args.targets).await;
-        let Some(proxy) = args.proxy else { return };
-        for step in check::host(proxy).await.0 {
-            match step.mark {
-                Mark::Fault => found.faults.push(step.says),
-                Mark::Warning if step.title == check::FIREWALL => found.firewall = Some(step.says),
-                _ => {}
+        match args.proxy {
+            Some(proxy) if !found.is_proxy => found.check_host(proxy).await,
+            Some(proxy @ (Proxy::Ipvs | Proxy::Nftables)) if proxy.mode().name() != node.proxy => {
+                let fault = "a migration does not change the datapath: use the chart's value `proxy` for that";
+                found.faults.push(format!("ferrolb already serves with {}, and {fault}", node.proxy));
             }
+            _ => {}
         }
     });
     print(&serde_json::to_vec(&found).map_err(Error::failed)?)
+}
+
+impl Inspection {
+    async fn check_host(&mut self, proxy: Proxy) {
+        let rules = async { KubeProxy::open()?.find().await };
+        self.has_kube_proxy = rules.await.is_ok_and(|rules| !rules.is_empty());
+        let (steps, choice) = check::host(proxy).await;
+        self.datapath = choice.map(|choice| choice.name().to_owned());
+        self.datapath_reason = choice.and_then(|choice| choice.reason).map(str::to_owned);
+        for step in steps {
+            match step.mark {
+                Mark::Fault if choice.is_none() && proxy == Proxy::Auto => {
+                    self.no_datapath = Some(step.says)
+                }
+                Mark::Fault => self.faults.push(step.says),
+                Mark::Warning if step.title == check::FIREWALL => self.firewall = Some(step.says),
+                _ => {}
+            }
+        }
+    }
 }
 
 /// The targets that accept TCP connections from this machine.

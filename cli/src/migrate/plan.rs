@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::survey::facts::{PROXY_NAME_LABEL, STOPPED_LABEL, Survey};
 use crate::survey::workload::{
-    KUBE_PROXY_LABEL, MIGRATING, Program, SPEAKER_LABEL, STATIC_POD, Workload,
+    KUBE_PROXY_LABEL, MIGRATING, Program, REQUIRED_AFFINITY, SPEAKER_LABEL, STATIC_POD, Workload,
 };
 
 /// Annotations that save a workload's settings for `migrate undo`.
@@ -26,7 +26,7 @@ const ADDON_OFF: [&str; 2] = [
 
 /// The destination of a migration: ferrolb, or MetalLB and kube-proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(super) enum Side {
     Ferrolb,
     Others,
 }
@@ -50,6 +50,8 @@ pub(super) enum Goal {
     Session(Side, String, Vec<Workload>),
     /// ferrolb announces all VIPs or, for `Others`, none.
     Announcements(Side),
+    /// No Service of this class has IPs that only another controller would assign.
+    Allocation(Option<String>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -61,7 +63,7 @@ pub(super) struct Step {
     pub(super) way_back: Option<Box<Step>>,
 }
 
-fn step(title: impl Into<String>, changes: Vec<Change>, goal: Goal) -> Step {
+pub(super) fn step(title: impl Into<String>, changes: Vec<Change>, goal: Goal) -> Step {
     Step {
         title: title.into(),
         changes,
@@ -89,11 +91,10 @@ pub(super) fn plan(
     class: Option<&str>,
     replaces_proxy: bool,
 ) -> Vec<Step> {
-    let due = |programs: &[Program], label: &str| -> Vec<Workload> {
+    let due = |programs: &[Program]| -> Vec<Workload> {
         let is_due = |w: &Workload| match to {
             Side::Ferrolb => w.wanted > 0,
-            Side::Others if w.kind == "Deployment" => w.wanted == 0,
-            Side::Others => is_restricted(w, label),
+            Side::Others => w.is_restricted() || w.kind == "Deployment" && w.wanted == 0,
         };
         let all = survey
             .workloads
@@ -103,8 +104,8 @@ pub(super) fn plan(
             .cloned()
             .collect()
     };
-    let kube_proxy = due(&[Program::KubeProxy], KUBE_PROXY_LABEL);
-    let speakers = due(&[Program::MetalLbSpeaker, Program::FrrK8s], SPEAKER_LABEL);
+    let kube_proxy = due(&[Program::KubeProxy]);
+    let speakers = due(&[Program::MetalLbSpeaker, Program::FrrK8s]);
     let mut parts = Vec::new();
     if !kube_proxy.is_empty() && (replaces_proxy || to == Side::Others) {
         let mut steps = by_node(survey, to, &kube_proxy, KUBE_PROXY_LABEL, Goal::Proxy);
@@ -121,7 +122,7 @@ pub(super) fn plan(
     }
     parts.push(Vec::from_iter(webhooks(survey, to)));
     parts.push(
-        due(&[Program::MetalLbController], "")
+        due(&[Program::MetalLbController])
             .iter()
             .map(|w| controller(to, w))
             .collect(),
@@ -147,10 +148,6 @@ fn is_replaceable(workload: &Workload, survey: &Survey, class: Option<&str>) -> 
         Program::FrrK8s => survey.has_peers,
         _ => workload.key.namespace() == survey.pool_namespace && workload.class() == class,
     }
-}
-
-fn is_restricted(set: &Workload, label: &str) -> bool {
-    set.node_selector.contains_key(label) || set.node_selector.contains_key(STOPPED_LABEL)
 }
 
 fn names(workloads: &[Workload]) -> String {
@@ -180,30 +177,52 @@ fn label_node(node: &str, labels: Value) -> Change {
     }
 }
 
-/// Lets a DaemonSet run only on the Nodes with a label. `OnDelete` keeps its pods there from restarting.
+/// The pod template patch that requires a Node label, or no longer does.
+///
+/// Server-side apply treats `nodeSelector` as one value, so reapplying the workload's manifest would remove a label from it. A node
+/// affinity survives, unless the manifest has its own.
+fn placement(workload: &Workload, label: &str, is_required: bool) -> Value {
+    let mut affinity = workload.affinity.clone();
+    let has_own = affinity["nodeAffinity"][REQUIRED_AFFINITY].is_object();
+    if !has_own {
+        let term =
+            json!({"matchExpressions": [{"key": label, "operator": "In", "values": ["true"]}]});
+        let required = is_required.then(|| json!({"nodeSelectorTerms": [term]}));
+        affinity["nodeAffinity"][REQUIRED_AFFINITY] = required.into();
+    }
+    // An empty object would change the template, and so restart the pods.
+    remove_emptied(&mut affinity);
+    let selector = json!({STOPPED_LABEL: null, label: flag(is_required && has_own)});
+    json!({"spec": {"nodeSelector": selector, "affinity": affinity}})
+}
+
+/// Makes a patch remove each object of which it removes all fields.
+fn remove_emptied(patch: &mut Value) {
+    if let Some(fields) = patch.as_object_mut().filter(|fields| !fields.is_empty()) {
+        fields.values_mut().for_each(remove_emptied);
+        if fields.values().all(Value::is_null) {
+            patch.take();
+        }
+    }
+}
+
+/// Lets a DaemonSet run only on the Nodes with a label. During a migration, `OnDelete` keeps its pods there from restarting.
 fn restrict(set: &Workload, label: &str, is_migrating: bool) -> Change {
-    let strategy = original_strategy(set).to_string();
-    let spec = json!({
-        "updateStrategy": {"type": "OnDelete", "rollingUpdate": null},
-        "template": {"spec": {"nodeSelector": {label: "true", STOPPED_LABEL: null}}},
-    });
-    change(
-        set,
-        json!({MIGRATING: flag(is_migrating), SAVED_STRATEGY: strategy}),
-        spec,
-    )
+    let mut strategy = original_strategy(set);
+    let saved = is_migrating.then(|| strategy.to_string());
+    if is_migrating {
+        strategy = json!({"type": "OnDelete", "rollingUpdate": null});
+    }
+    let spec = json!({"updateStrategy": strategy, "template": placement(set, label, true)});
+    let annotations = json!({MIGRATING: flag(is_migrating), SAVED_STRATEGY: saved});
+    change(set, annotations, spec)
 }
 
 fn restore(set: &Workload, label: &str, is_migrating: bool) -> Change {
-    let spec = json!({
-        "updateStrategy": original_strategy(set),
-        "template": {"spec": {"nodeSelector": {label: null, STOPPED_LABEL: null}}},
-    });
-    change(
-        set,
-        json!({MIGRATING: flag(is_migrating), SAVED_STRATEGY: null}),
-        spec,
-    )
+    let template = placement(set, label, false);
+    let spec = json!({"updateStrategy": original_strategy(set), "template": template});
+    let annotations = json!({MIGRATING: flag(is_migrating), SAVED_STRATEGY: null});
+    change(set, annotations, spec)
 }
 
 fn original_strategy(set: &Workload) -> Value {
@@ -229,7 +248,7 @@ fn by_node(
             Goal::Workloads(sets.to_vec()),
         )
     };
-    if !sets.iter().any(|set| is_restricted(set, label)) {
+    if !sets.iter().any(Workload::is_restricted) {
         let labels = survey
             .nodes
             .iter()
@@ -304,7 +323,7 @@ fn with_bgp(survey: &Survey, to: Side, sets: &[Workload]) -> Vec<Step> {
             last.changes = run_speakers(sets, true);
         }
         steps.push(announce(to, sets));
-    } else if !sets.iter().any(|set| is_restricted(set, SPEAKER_LABEL)) {
+    } else if !sets.iter().any(Workload::is_restricted) {
         // Announce only after the first step, whose labels keep the agents from opening BGP sessions.
         steps.insert(1, announce(to, sets));
     }
@@ -343,7 +362,7 @@ fn controller(to: Side, workload: &Workload) -> Step {
     let scale = change(
         workload,
         json!({SAVED_REPLICAS: saved}),
-        json!({"replicas": replicas}),
+        json!({"replicas": replicas, "template": placement(workload, STOPPED_LABEL, to == Side::Ferrolb)}),
     );
     step(
         format!("{verb} {workload}, so that {who} assigns the addresses"),

@@ -1,5 +1,6 @@
 //! Detects the Kubernetes distribution, and how to keep it from restarting kube-proxy. Pure.
 
+use ferrolb_node::coexist::built_in::{BuiltIn, MICROK8S_LABEL};
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 
@@ -15,9 +16,9 @@ pub(crate) enum Distribution {
     /// kubeadm with a v1beta3 configuration, which cannot disable the kube-proxy add-on.
     KubeadmV1beta3,
     Minikube,
-    /// k3s with its built-in kube-proxy enabled.
     K3s,
     Rke2,
+    MicroK8s,
     /// Any other distribution, or one that is known not to start kube-proxy.
     #[default]
     Other,
@@ -33,12 +34,13 @@ impl Distribution {
             versions.any(|version| version.as_str().is_some_and(|text| text.contains(mark)))
         };
         let kubeadm = kubeadm.map(|text| ferrolb_source::yaml::lenient(text).unwrap_or_default().0);
-        let is_minikube = |node: &DynamicObject| node.labels().contains_key("minikube.k8s.io/name");
+        let has_label = |label: &str| nodes.iter().any(|node| node.labels().contains_key(label));
         match kubeadm {
             _ if built_by("+rke2") => Self::Rke2,
-            _ if nodes.iter().any(starts_kube_proxy_of_k3s) => Self::K3s,
+            _ if has_label(MICROK8S_LABEL) => Self::MicroK8s,
+            _ if nodes.iter().any(|node| BuiltIn::of(node).is_some()) => Self::K3s,
             Some(config) if config["proxy"]["disabled"] == true => Self::Other,
-            Some(_) if nodes.iter().any(is_minikube) => Self::Minikube,
+            Some(_) if has_label("minikube.k8s.io/name") => Self::Minikube,
             Some(config) if config["apiVersion"] == "kubeadm.k8s.io/v1beta3" => {
                 Self::KubeadmV1beta3
             }
@@ -56,33 +58,36 @@ impl Distribution {
                 "{upgrade} kubeadm has the setting that prevents this since 1.31: after that upgrade, run `ferrolb migrate check` again"
             ),
             Self::Minikube => "`minikube start` would start kube-proxy again: give that command --extra-config=kubeadm.skip-phases=addon/kube-proxy".to_owned(),
-            Self::K3s | Self::Rke2 | Self::Other => return None,
+            Self::K3s | Self::Rke2 | Self::MicroK8s | Self::Other => return None,
         })
     }
 
     /// Instructions for stopping a kube-proxy that is not a DaemonSet.
-    pub(super) fn stop(&self) -> String {
+    pub(crate) fn stop(&self) -> String {
+        let otherwise = match self {
+            Self::MicroK8s => "you would need a setting that MicroK8s does not have, so keep it",
+            _ => {
+                "remove its static Pod manifest or disable its service on each node, as with `systemctl disable --now kube-proxy`"
+            }
+        };
+        self.configure(true).unwrap_or(otherwise.to_owned())
+    }
+
+    /// Instructions for starting a kube-proxy of which the cluster has no DaemonSet.
+    pub(crate) fn start(&self) -> String {
+        let otherwise = "install its DaemonSet, as with `kubeadm init phase addon kube-proxy --config FILE`, or enable its service \
+                         on each node, as with `systemctl enable --now kube-proxy`";
+        self.configure(false).unwrap_or(otherwise.to_owned())
+    }
+
+    fn configure(&self, disables: bool) -> Option<String> {
         let name = match self {
             Self::K3s => "k3s",
             Self::Rke2 => "rke2",
-            _ => return "remove its manifest from the kubelet's folder on each node, and from what installs it there".to_owned(),
+            _ => return None,
         };
-        format!(
-            "write `disable-kube-proxy: true` into /etc/rancher/{name}/config.yaml of each server, and restart {name} on the servers and then on the agents"
-        )
+        Some(format!(
+            "set `disable-kube-proxy: {disables}` in /etc/rancher/{name}/config.yaml on each server, and restart {name} on the servers and then on the workers"
+        ))
     }
-}
-
-/// Whether the Node is a k3s server with kube-proxy enabled. k3s annotates the Node with its arguments, including those from its
-/// configuration file. k3s agents follow the servers.
-fn starts_kube_proxy_of_k3s(node: &DynamicObject) -> bool {
-    let noted = node.annotations().get("k3s.io/node-args");
-    let words: Vec<String> = noted
-        .and_then(|text| serde_json::from_str(text).ok())
-        .unwrap_or_default();
-    let at = words
-        .iter()
-        .rposition(|word| word == "--disable-kube-proxy");
-    let is_off = at.is_some_and(|at| words.get(at + 1).is_none_or(|value| value != "false"));
-    words.first().is_some_and(|role| role == "server") && !is_off
 }

@@ -3,10 +3,12 @@
 use std::net::IpAddr;
 
 use ferrolb_api::ObjectKey;
+use ferrolb_node::internal::roles::Record;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 
 use super::distribution::Distribution;
+use super::foreign::ForeignStatus;
 use super::kube_proxy::KubeProxyConfig;
 use super::targets::Targets;
 use super::workload::{Labels, Program, Workload};
@@ -102,6 +104,15 @@ pub(crate) struct Survey {
     /// The externalIPs that may depend on an answer to ARP, each with its Service.
     pub(crate) external_ips: Vec<String>,
     pub(crate) distribution: Distribution,
+    /// The distribution is configured to start kube-proxy without a DaemonSet.
+    pub(crate) has_built_in_proxy: bool,
+    /// The roles record. `None` if its ConfigMap does not exist.
+    pub(crate) record: Option<Record>,
+    /// The image of the last Helm release, which the record keeps after an uninstall.
+    pub(crate) last_image: Option<String>,
+    pub(crate) foreign: Vec<ForeignStatus>,
+    /// A message for each kube-vip or Cilium annotation that ferrolb ignores.
+    pub(crate) ignored_annotations: Vec<String>,
     /// For each Linux node, whether a label excludes it from load balancers.
     pub(crate) excluded: Vec<bool>,
     /// The Linux nodes.
@@ -118,7 +129,7 @@ pub(crate) struct Survey {
 }
 
 /// The workloads of these programs, stopped ones too.
-pub(super) fn workloads<'a>(
+pub(crate) fn workloads<'a>(
     survey: &'a Survey,
     programs: &'a [Program],
 ) -> impl Iterator<Item = &'a Workload> {
@@ -129,7 +140,7 @@ pub(super) fn workloads<'a>(
 }
 
 /// The workloads of these programs that have pods.
-pub(super) fn running<'a>(survey: &'a Survey, programs: &[Program]) -> Vec<&'a Workload> {
+pub(crate) fn running<'a>(survey: &'a Survey, programs: &[Program]) -> Vec<&'a Workload> {
     let runs = |w: &&Workload| w.pods > 0 && programs.contains(&w.program);
     survey.workloads.iter().filter(runs).collect()
 }

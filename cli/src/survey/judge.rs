@@ -1,5 +1,6 @@
 //! Evaluates a survey before installation, after installation, and for a migration. Pure.
 
+use ferrolb_node::internal::roles::{Holder, Record};
 use ferrolb_node::internal::status::{Agent, ClusterNode};
 
 use super::distribution::Distribution;
@@ -10,6 +11,12 @@ use crate::steps::{CheckStep, Mark, step};
 
 const HOW_TO_STOP: &str = "`ferrolb migrate check` prints the commands";
 const HOW_TO_REPLACE: &str = "`ferrolb migrate apply` takes over";
+pub(crate) const STOP_SERVICE_LB: &str = "k3s ServiceLB still manages Services: start the k3s servers with --disable=servicelb, and then run \
+    `ferrolb migrate apply`";
+/// The effects of IPVS on users of kube-proxy's other modes.
+pub(crate) const TO_IPVS: &str = "IPVS differs from kube-proxy's iptables and nftables modes. Service traffic passes the INPUT chain, where host \
+    firewalls filter it. ClusterIPs appear on the interface kube-ipvs0, and Calico needs a restart. Open connections survive now, but not a \
+    later `ferrolb migrate undo`. To avoid these changes, add --proxy nftables to `ferrolb migrate apply`.";
 
 /// Whether all agents run with `--coexist`. True before the installation, because that is the default.
 fn coexists(survey: &Survey) -> bool {
@@ -19,8 +26,9 @@ fn coexists(survey: &Survey) -> bool {
 /// The name of the running kube-proxy, if any.
 fn running_kube_proxy(survey: &Survey) -> Option<String> {
     let running = running(survey, &[Program::KubeProxy]);
-    let built_in =
-        (survey.distribution == Distribution::K3s).then(|| "the kube-proxy of k3s".to_owned());
+    let built_in = survey
+        .has_built_in_proxy
+        .then(|| "the distribution's kube-proxy".to_owned());
     running.first().map(ToString::to_string).or(built_in)
 }
 
@@ -69,6 +77,7 @@ pub(crate) fn after(survey: &Survey) -> Vec<CheckStep> {
         steps.extend(replacement(survey));
     }
     steps.push(losses::announcers(survey, Mark::Fault));
+    steps.push(record(survey));
     if let Some(workload) = survey.workloads.iter().find(|w| w.is_migrating()) {
         let says = format!(
             "the migration of {workload} has not ended: run `ferrolb migrate apply` or `ferrolb migrate undo`"
@@ -107,25 +116,65 @@ pub(crate) fn takeover(
     if !running(survey, &METALLB).is_empty() {
         steps.extend(losses::check(survey, class));
     }
-    let Some(kube_proxy) = running_kube_proxy(survey) else {
+    steps.extend(changed_services(survey, class));
+    steps.extend(Some(record(survey)).filter(|step| step.mark == Mark::Fault));
+    if running_kube_proxy(survey).is_none() {
         return steps;
-    };
-    let todo = |says| step("kube-proxy is replaced", Mark::Warning, says);
+    }
     if !replaces_proxy {
         steps.push(proxy(survey, false));
-        steps.push(todo(Some(format!(
-            "{kube_proxy} stays, because ferrolb has proxy=none: set proxy=auto to replace it"
-        ))));
         return steps;
     }
-    steps.extend([settings::check(survey), external_ips::check(survey, true)]);
-    if kube_proxy != "DaemonSet kube-system/kube-proxy" {
-        let stop = survey.distribution.stop();
-        steps.push(todo(Some(format!("this command cannot stop {kube_proxy}. To replace it, set the chart's value `server`. Then {stop}"))));
-    } else if survey.distribution != Distribution::Kubeadm {
-        steps.push(todo(survey.distribution.comeback()));
-    }
+    let [stays_away, settings] = replacement(survey);
+    steps.extend([settings, external_ips::check(survey, true)]);
+    // On kubeadm, the plan itself disables the add-on.
+    steps.extend(Some(stays_away).filter(|_| survey.distribution != Distribution::Kubeadm));
     steps
+}
+
+/// Warns of each Service whose load-balancer IPs a takeover changes, and of annotations that lose their effect.
+fn changed_services(survey: &Survey, class: Option<&str>) -> [CheckStep; 2] {
+    let foreign = survey.foreign.iter();
+    let changed = foreign.filter(|one| !one.is_kept && one.class.as_deref() == class);
+    let mut changed = Vec::from_iter(changed.map(|one| {
+        let ips = one.ingress.join(", ");
+        format!(
+            "Service {} would lose {ips}, which {} assigned",
+            one.service, one.manager
+        )
+    }));
+    if !changed.is_empty() {
+        changed.push("To keep one IP per family, add it to a pool (`ferrolb migrate config` converts pools). Stop that controller before the takeover".to_owned());
+    }
+    let warning = |title, all: &[String]| {
+        step(
+            title,
+            Mark::Warning,
+            (!all.is_empty()).then(|| all.join(". ")),
+        )
+    };
+    [
+        warning("all Services keep their load-balancer IPs", &changed),
+        warning(
+            "ferrolb follows the Services' annotations",
+            &survey.ignored_annotations,
+        ),
+    ]
+}
+
+/// Checks that the roles record is valid, and that MetalLB's speakers have not returned after a takeover.
+fn record(survey: &Survey) -> CheckStep {
+    let (title, record) = ("the recorded roles are in effect", survey.record.as_ref());
+    if let Some(mistake) = record.and_then(Record::mistake) {
+        return step(title, Mark::Fault, Some(mistake));
+    }
+    let is_recorded = record.and_then(Record::announcement) == Some(Holder::Ferrolb);
+    let class = workloads(survey, &[Program::Controller]).find_map(Workload::class);
+    let mut speakers = running(survey, &[Program::MetalLbSpeaker]).into_iter();
+    let says = speakers.find(|w| is_recorded && w.class() == class).map(|w| {
+        format!("{w} runs again, and announces the same VIPs as ferrolb: run `ferrolb migrate apply` or `ferrolb migrate undo`")
+    });
+    step(title, Mark::Warning, says)
 }
 
 fn definitions(survey: &Survey) -> CheckStep {
@@ -162,11 +211,16 @@ fn alone(survey: &Survey) -> CheckStep {
     ];
     let others = running(survey, &others);
     let is_followed = |w: &&Workload| {
-        w.program != Program::ServiceLb && w.key.namespace() == survey.pool_namespace
+        w.program == Program::ServiceLb || w.key.namespace() == survey.pool_namespace
     };
     if coexists(survey) && others.iter().all(is_followed) {
-        let says = others.first().map(|other| {
-            format!("{other} runs, so ferrolb leaves the addresses to MetalLB. {HOW_TO_REPLACE}")
+        let foreign = survey
+            .foreign
+            .iter()
+            .find(|one| !one.is_kept && one.class.is_none());
+        let other = others.first().map(ToString::to_string);
+        let says = other.or(foreign.map(|one| one.manager.clone())).map(|other| {
+            format!("{other} manages Services, so ferrolb leaves their IPs unchanged. {HOW_TO_REPLACE}")
         });
         return step(NO_OTHER_BALANCER, Mark::Warning, says);
     }
@@ -212,8 +266,8 @@ fn proxy(survey: &Survey, is_proxy: bool) -> CheckStep {
     step("the other proxy leaves ARP to ferrolb", Mark::Fault, fault)
 }
 
-/// Which datapath keeps the connections that are open through kube-proxy.
-pub(super) fn connections(survey: &Survey) -> &'static str {
+/// Whether kube-proxy runs in ipvs mode. `None` if the API does not show its mode.
+pub(crate) fn is_in_ipvs_mode(survey: &Survey) -> Option<bool> {
     let flags = workloads(survey, &[Program::KubeProxy])
         .next()
         .map(|w| &w.flags);
@@ -221,14 +275,16 @@ pub(super) fn connections(survey: &Survey) -> &'static str {
     let flags = flags.filter(|flags| flags.get("config").is_none());
     let by_flag = flags.and_then(|flags| flags.get("proxy-mode"));
     let by_file = survey.kube_proxy.as_ref().map(|config| config.is_ipvs);
-    match by_flag.map(|mode| mode == "ipvs").or(by_file) {
+    by_flag.map(|mode| mode == "ipvs").or(by_file)
+}
+
+/// Which datapath keeps the connections that are open through kube-proxy.
+pub(super) fn connections(survey: &Survey) -> &'static str {
+    match is_in_ipvs_mode(survey) {
         Some(true) => {
             "ferrolb takes over its virtual servers, and open connections continue. With --proxy nftables, they are reset."
         }
-        Some(false) => {
-            "It does not run in ipvs mode, so open connections continue with --proxy nftables (Helm: proxy=nftables). With IPVS, which \
-             is the default and the first choice of --proxy auto, they continue too, but `ferrolb migrate undo` resets those that are open then."
-        }
+        Some(false) => TO_IPVS,
         None => {
             "Its open connections continue with --proxy ipvs, the default, if it runs in ipvs mode, and with --proxy nftables if it runs in \
              iptables or nftables mode."
@@ -254,14 +310,14 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
             .map(|_| format!("{kube_proxy} To stop it, {}", survey.distribution.stop())),
         false => stop(&[Program::KubeProxy], &kube_proxy),
     };
-    let metallb = "MetalLB still runs. Install ferrolb beside it, and `ferrolb migrate apply` takes over. Do not delete its manifest: your pools would go too.";
-    let service_lb = "the load balancer of k3s still runs: start the servers of k3s with --disable=servicelb. Services then get addresses from your pools instead of those of the nodes";
+    let metallb = "MetalLB still runs. Install ferrolb beside it, and `ferrolb migrate apply` takes over. Deleting its manifest would delete your pools, so remove it with `ferrolb migrate finish`.";
     let webhooks = active_webhooks(survey).join(" ");
     let webhooks = (!webhooks.is_empty()).then(|| format!("without MetalLB, its webhook refuses every change of a pool. To remove it: kubectl delete validatingwebhookconfiguration {webhooks}"));
     let legacy = "ferrolb reads the pools in MetalLB's old ConfigMap, but not beside IPAddressPools. `ferrolb migrate config` turns them into those";
     let todo = |title, says| step(title, Mark::Warning, says);
     let [stays_away, settings] = replacement(survey);
     let mut steps = losses::check(survey, class);
+    steps.extend(changed_services(survey, class));
     steps.extend([
         losses::announcers(survey, Mark::Warning),
         todo(
@@ -284,7 +340,7 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
             "the load balancer of k3s is off",
             running(survey, &[Program::ServiceLb])
                 .first()
-                .map(|_| service_lb.to_owned()),
+                .map(|_| STOP_SERVICE_LB.to_owned()),
         ),
         todo("kube-proxy is stopped", kube_proxy),
         stays_away,

@@ -57,7 +57,7 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
         Some(w) if survey.kube_proxy.is_none() => dropped.push(format!(
             "{w} reads a file that is not from {CONFIG_ORIGIN}: give its settings as flags {give}"
         )),
-        None if survey.distribution == Distribution::K3s => dropped.push(format!(
+        None if survey.distribution == Distribution::K3s && survey.has_built_in_proxy && nodes.is_none_or(|w| w.flags.get("cluster-cidr").is_none()) => dropped.push(format!(
             "k3s gives kube-proxy its settings itself: give --cluster-cidr, and each kube-proxy-arg, {give}"
         )),
         _ => {}

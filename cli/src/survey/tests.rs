@@ -252,6 +252,7 @@ fn each_distribution_gets_its_own_way_to_stop_kube_proxy_for_good() {
         (k3s(r#"["agent"]"#), None, ""),
     ] {
         let survey = Survey {
+            has_built_in_proxy: BuiltIn::of(&node) == Some(BuiltIn::Enabled),
             distribution: Distribution::of(&[node], kubeadm),
             ..Survey::default()
         };
@@ -293,7 +294,7 @@ fn a_cluster_whose_nodes_are_all_excluded_needs_the_option() {
 
 #[test]
 fn a_migration_names_the_datapath_that_keeps_open_connections() {
-    let (ipvs, nftables) = ("takes over its virtual", "continue with --proxy nftables");
+    let (ipvs, nftables) = ("takes over its virtual", "add --proxy nftables");
     for (args, fields, expected) in [
         (json!(["--config=f"]), Some("mode: ipvs"), ipvs),
         (json!(["--config=f"]), Some("mode: nftables"), nftables),

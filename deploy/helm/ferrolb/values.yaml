@@ -2,12 +2,16 @@
 # controller creates them once MetalLB does not run. Your own IPAddressPools work beside them.
 pools: {}
 
-# The datapath with which ferrolb is the service proxy of each node that has no other: ipvs, nftables, or auto for IPVS if the kernel can
-# load it. none: ferrolb never becomes the proxy, and only assigns and announces addresses.
+# The datapath on nodes where ferrolb is the service proxy: ipvs, nftables, or auto for IPVS wherever the host supports it.
+# none: ferrolb never becomes the proxy, and only assigns and announces VIPs.
 proxy: auto
 
-# The API server's own address, for example https://192.0.2.1:6443. ferrolb cannot be the proxy without it, because no ClusterIP works
-# before ferrolb runs. Empty: the one that kubeadm has noted in the cluster, which `helm template` cannot see.
+# Entries for the ConfigMap ferrolb-roles, which says what ferrolb is responsible for (docs/roles.md). Leave this empty if you use
+# `ferrolb migrate`. With GitOps, a complete takeover is {allocation: ferrolb, announcement: ferrolb, proxy: ferrolb}.
+roles: {}
+
+# The API server's direct URL, for example https://192.0.2.1:6443. Only a cluster that has never had a service proxy needs it.
+# Empty: the URL that kubeadm has recorded in the cluster, which `helm template` cannot see.
 server: ""
 
 # Install the definitions of pools and advertisements, and the namespace of the pools. auto: those that the cluster lacks, if Helm can see

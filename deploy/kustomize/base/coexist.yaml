@@ -76,3 +76,35 @@ subjects:
 - kind: ServiceAccount
   name: controller
   namespace: ferrolb-system
+---
+# Both daemons follow the roles record. Without a recorded role, the Leases show whether the cluster has another proxy.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: ferrolb-roles
+  namespace: ferrolb-system
+rules:
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [ferrolb-roles]
+  verbs: [list, watch]
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: ferrolb-roles
+  namespace: ferrolb-system
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: ferrolb-roles
+subjects:
+- kind: ServiceAccount
+  name: controller
+  namespace: ferrolb-system
+- kind: ServiceAccount
+  name: node
+  namespace: ferrolb-system

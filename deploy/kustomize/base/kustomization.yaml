@@ -6,5 +6,6 @@ resources:
 - rbac.yaml
 - inherit.yaml
 - coexist.yaml
+- records.yaml
 - controller.yaml
 - node.yaml

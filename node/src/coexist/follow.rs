@@ -1,4 +1,4 @@
-//! Watches the workloads and Node labels on which `--coexist` depends.
+//! Watches the roles record, the workloads and the Nodes on which `--coexist` depends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,29 @@ use kube::{Api, Client, ResourceExt};
 use tokio::sync::watch;
 use tracing::warn;
 
+use super::built_in::BuiltIn;
+use super::record::{CONFIG_MAP, Record};
 use super::workload::{self, Labels, Workload};
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
 
 /// The watched objects, or why the initial list has not succeeded. After a later failure, the last list is kept.
 pub type Followed<T> = watch::Receiver<Result<Vec<T>, String>>;
+
+/// The fields of the agent's Node that affect its role.
+#[derive(Debug, Clone, Default)]
+pub(super) struct OwnNode {
+    pub(super) uid: String,
+    pub(super) labels: Labels,
+    pub(super) built_in: Option<BuiltIn>,
+}
+
+/// Whether a missing RBAC permission delays the daemon, or counts as an empty list until it is granted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Permission {
+    Required,
+    Optional,
+}
 
 /// Watches the workloads of one kind in a namespace, or only the workload called `name`.
 pub fn workloads(
@@ -27,29 +44,87 @@ pub fn workloads(
     namespace: &str,
     name: Option<&str>,
 ) -> Followed<Workload> {
-    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("apps", "v1", kind));
-    let api = Api::namespaced_with(client.clone(), namespace, &resource);
-    let what = format!("{} in namespace {namespace}", resource.plural);
-    follow(api, name, what, move |object| workload::read(kind, object))
+    let api = api(client, "apps", kind, Some(namespace));
+    let read = move |object: &DynamicObject| workload::read(kind, object);
+    follow(api, named(name), Permission::Required, read)
 }
 
-pub(super) fn labels(client: &Client, node: &str) -> Followed<Labels> {
-    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Node"));
-    let api = Api::all_with(client.clone(), &resource);
-    follow(api, Some(node), resource.plural, |node| {
-        Some(node.labels().clone())
+/// Watches the DaemonSets in MetalLB's namespace. Deleting that namespace deletes ferrolb's Role there, and must not stop the proxy.
+pub(super) fn speakers(client: &Client, namespace: &str) -> Followed<Workload> {
+    let api = api(client, "apps", "DaemonSet", Some(namespace));
+    let read = |object: &DynamicObject| workload::read("DaemonSet", object);
+    follow(api, named(None), Permission::Optional, read)
+}
+
+/// Watches the roles record, which the manifests of earlier releases do not have. After an invalid edit, the previous roles stay.
+pub fn record(client: &Client, namespace: &str) -> Followed<Record> {
+    let mut last = None;
+    let read = move |object: &DynamicObject| {
+        let record =
+            Record(serde_json::from_value(object.data["data"].clone()).unwrap_or_default());
+        match record.mistake() {
+            Some(mistake) => warn!("{mistake}"),
+            None => last = None,
+        }
+        Some(last.get_or_insert(record).clone())
+    };
+    let api = api(client, "", "ConfigMap", Some(namespace));
+    follow(api, named(Some(CONFIG_MAP)), Permission::Optional, read)
+}
+
+pub(super) fn own_node(client: &Client, name: &str) -> Followed<OwnNode> {
+    let api = api(client, "", "Node", None);
+    follow(api, named(Some(name)), Permission::Required, |node| {
+        Some(OwnNode {
+            uid: node.uid()?,
+            labels: node.labels().clone(),
+            built_in: BuiltIn::of(node),
+        })
     })
+}
+
+/// Watches the kube-proxy settings of the k3s or RKE2 servers.
+pub(super) fn servers(client: &Client) -> Followed<BuiltIn> {
+    let config = named(None).labels("node-role.kubernetes.io/control-plane");
+    let api = api(client, "", "Node", None);
+    follow(api, config, Permission::Required, BuiltIn::of)
+}
+
+/// An untyped API for a `v1` kind. Typed APIs would add their decoders to the binary.
+pub fn api(
+    client: &Client,
+    group: &str,
+    kind: &str,
+    namespace: Option<&str>,
+) -> Api<DynamicObject> {
+    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
+    match namespace {
+        Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
+        None => Api::all_with(client.clone(), &resource),
+    }
+}
+
+pub(super) fn is_forbidden(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == 403)
+}
+
+fn named(name: Option<&str>) -> watcher::Config {
+    watcher::Config {
+        field_selector: name.map(|name| format!("metadata.name={name}")),
+        ..watcher::Config::default()
+    }
 }
 
 fn follow<T: Clone + Send + Sync + 'static>(
     api: Api<DynamicObject>,
-    name: Option<&str>,
-    what: String,
-    read: impl Fn(&DynamicObject) -> Option<T> + Send + 'static,
+    config: watcher::Config,
+    permission: Permission,
+    mut read: impl FnMut(&DynamicObject) -> Option<T> + Send + 'static,
 ) -> Followed<T> {
-    let config = watcher::Config {
-        field_selector: name.map(|name| format!("metadata.name={name}")),
-        ..watcher::Config::default()
+    let plural = api.resource_url().rsplit('/').next().unwrap_or_default();
+    let what = match api.namespace() {
+        Some(namespace) => format!("{plural} in namespace {namespace}"),
+        None => plural.to_owned(),
     };
     let (tell, followed) = watch::channel(Err(format!("{what}: no answer yet")));
     tokio::spawn(async move {
@@ -72,6 +147,13 @@ fn follow<T: Clone + Send + Sync + 'static>(
                 Err(error) => {
                     if let watcher::Error::InitialListFailed(error) = &error {
                         let why = refusal(error, &format!("list and watch {what}"));
+                        if permission == Permission::Optional
+                            && is_forbidden(error)
+                            && tell.borrow().is_err()
+                        {
+                            warn!("continuing without {what}: {why}");
+                            let _ = tell.send(Ok(Vec::new()));
+                        }
                         report(&tell, format!("{what}: {why}"));
                     }
                     tokio::time::sleep(backoff.next(0)).await;

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::object::{Kind, Object};
+use ferrolb_api::problem::Problem;
 use ferrolb_api::proxy_config::{HEALTHZ_PORT, METRICS_PORT};
 use tokio::sync::watch;
 
 use super::role::{ProxyRole, Role};
 use crate::config::{AgentConfig, ProxyMode};
+use crate::stale_rules::is_about_kube_proxy;
 
 /// A `loadBalancerClass` that no Service can have, so that the agent leaves all Services to another load balancer.
 pub(crate) const NO_CLASS: &str = "(none while MetalLB runs)";
@@ -26,8 +28,10 @@ pub(crate) struct Launch {
     pub(crate) role: Option<Role>,
     /// See [`Role::reason`].
     pub(crate) reason: Option<&'static str>,
-    /// The agent reaches the API server without a ClusterIP.
-    pub(crate) knows_server: bool,
+    /// The API server's direct address is configured.
+    pub(crate) has_server: bool,
+    /// Whether other controllers may still assign load-balancer IPs.
+    pub(crate) keeps_foreign: Option<watch::Receiver<bool>>,
     /// Whether a MetalLB speaker DaemonSet selects this node.
     pub(crate) has_speaker: Option<watch::Receiver<bool>>,
     pub(crate) inheritance: Option<Inheritance>,
@@ -36,6 +40,11 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
+    /// Whether the agent can reach the API server without a ClusterIP.
+    pub(crate) fn knows_server(&self) -> bool {
+        self.has_server || ferrolb_source::internal::knows_api_servers()
+    }
+
     pub(crate) fn announces(&self) -> bool {
         self.role.is_none_or(|role| role.announces)
     }
@@ -49,6 +58,9 @@ impl Launch {
     pub(super) fn restrict(&self, mut args: AgentConfig) -> AgentConfig {
         if self.role.is_some_and(|role| role.proxy == ProxyRole::Other) {
             args.proxy = ProxyMode::None;
+        }
+        if let Some(datapath) = self.role.and_then(|role| role.datapath) {
+            args.proxy = datapath;
         }
         if !self.announces() {
             args.class = Some(NO_CLASS.to_owned());
@@ -64,6 +76,12 @@ impl Launch {
     /// Whether the agent serves health check NodePorts. kube-proxy retries a port that is in use only at its next sync.
     pub(crate) fn has_proxy_ports(&self) -> bool {
         self.role.is_none_or(|role| role.proxy == ProxyRole::Ours)
+    }
+
+    /// The proxy's problems, without those that are part of a handover to or from kube-proxy.
+    pub(crate) fn unexpected(&self, problems: &[Problem]) -> Vec<Problem> {
+        let is_unexpected = |p: &&Problem| self.has_proxy_ports() || !is_about_kube_proxy(p);
+        problems.iter().filter(is_unexpected).cloned().collect()
     }
 
     /// Whether the agent may listen on `at`. The agent binds kube-proxy's ports only while it is the proxy.

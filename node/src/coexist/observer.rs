@@ -1,53 +1,77 @@
-//! Collects the inputs to an agent's role: DaemonSets, Node labels and the other proxy's health.
+//! Collects the inputs to an agent's role: the record, DaemonSets, its Node and the other proxy's health.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use ferrolb_source::proxy_config::KUBEADM;
 use kube::Client;
 use tokio::sync::watch;
 
-use super::follow::{self, Followed};
+use super::built_in::BuiltIn;
+use super::evidence;
+use super::follow::{self, Followed, OwnNode};
+use super::record::{Holder, Record};
 use super::role::{self, Proxies, ProxyRole, Role};
-use super::workload::{Labels, Program, SPEAKER_LABEL, Workload};
-use crate::config::AgentConfig;
-use crate::other_proxy::{self, Health, SILENCE_TIMEOUT};
+use super::workload::{Program, SPEAKER_LABEL, Workload};
+use crate::config::{AgentConfig, ProxyMode};
+use crate::other_proxy::{self, Health};
+use crate::remembered;
 
-/// How often the other proxy's health is polled while ferrolb could replace that proxy.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the role is recomputed while it depends on the other proxy's health, or on a failed request.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a fallback proxy waits for kube-proxy to restart. kube-proxy's rules keep forwarding meanwhile.
+const RESTART_TIME: Duration = Duration::from_secs(30);
 const METALLB_METRICS_PORT: u16 = 7472;
+/// The state file for [`Proxies::is_successor`]. It stores the Node's UID, so it has no effect in the machine's next cluster.
+const SUCCESSOR_FILE: &str = "successor.json";
 
 pub(super) struct Observer<'a> {
+    client: &'a Client,
     args: &'a AgentConfig,
-    knows_server: bool,
+    me: &'a str,
+    namespace: &'a str,
+    has_server: bool,
+    record: Followed<Record>,
     kube_proxy: Followed<Workload>,
     of_metallb: Followed<Workload>,
-    labels: Followed<Labels>,
-    has_seen_daemon_set: bool,
+    node: Followed<OwnNode>,
+    /// The kube-proxy settings of the k3s or RKE2 servers, which only a worker watches.
+    servers: Option<Followed<BuiltIn>>,
+    successor: watch::Sender<Option<String>>,
     last_answer: Option<Instant>,
     /// False once the kernel was found without ferrolb's rules, until ferrolb is the proxy.
     has_own_rules: bool,
     has_speaker: watch::Sender<bool>,
+    keeps_foreign: watch::Sender<bool>,
 }
 
 impl<'a> Observer<'a> {
+    /// Starts the watches. `has_server`: the API server's direct address is configured.
     pub(super) fn start(
-        client: &Client,
+        client: &'a Client,
         args: &'a AgentConfig,
-        me: &str,
-        knows_server: bool,
+        me: &'a str,
+        has_server: bool,
     ) -> Self {
         let [system, kube_proxy, _] = KUBEADM;
+        let agents = args.agents.as_ref();
+        let namespace = agents.map_or(client.default_namespace(), |key| key.namespace());
+        let file = args.state.join(SUCCESSOR_FILE);
         Self {
+            client,
             args,
-            knows_server,
+            me,
+            namespace,
+            has_server,
+            record: follow::record(client, namespace),
             kube_proxy: follow::workloads(client, "DaemonSet", system, Some(kube_proxy)),
-            of_metallb: follow::workloads(client, "DaemonSet", &args.namespace, None),
-            labels: follow::labels(client, me),
-            has_seen_daemon_set: false,
+            of_metallb: follow::speakers(client, &args.namespace),
+            node: follow::own_node(client, me),
+            servers: None,
+            successor: remembered::keep(file.clone(), remembered::read(&file)),
             last_answer: None,
             has_own_rules: true,
             has_speaker: watch::Sender::default(),
+            keeps_foreign: watch::Sender::default(),
         }
     }
 
@@ -56,76 +80,152 @@ impl<'a> Observer<'a> {
         self.has_speaker.subscribe()
     }
 
+    /// Subscribes to whether other controllers may still assign load-balancer IPs.
+    pub(super) fn keeps_foreign(&self) -> watch::Receiver<bool> {
+        self.keeps_foreign.subscribe()
+    }
+
     /// Computes the role that follows `current`. The error names the objects that have not been listed yet.
     pub(super) async fn role(&mut self, current: Option<Role>) -> Result<Role, String> {
-        let labels = self.labels.borrow().clone()?.pop().unwrap_or_default();
-        let kube_proxy = self.kube_proxy.borrow().clone()?.pop();
+        let node = self.node.borrow().clone()?.pop().unwrap_or_default();
+        let record = self.record.borrow().clone()?.pop().unwrap_or_default();
         let mut speakers = self.of_metallb.borrow().clone()?;
         speakers.retain(|set| {
             set.program == Program::MetalLbSpeaker && set.class() == self.args.class.as_deref()
         });
-        let has_speaker = speakers.iter().any(|set| set.selects(&labels));
-        self.has_speaker.send_replace(has_speaker);
-        self.has_seen_daemon_set |= kube_proxy.is_some();
+        let speaker = speakers.iter().find(|set| set.selects(&node.labels));
+        self.has_speaker.send_replace(speaker.is_some());
+        publish(
+            &self.keeps_foreign,
+            record.allocation() != Some(Holder::Ferrolb),
+        );
 
-        let mut proxy = ProxyRole::Other;
-        if self.args.proxy.is_ours() {
-            // As the proxy, the agent itself answers at the health port.
-            let is_proxy = current.is_some_and(|role| role.proxy == ProxyRole::Ours);
-            self.has_own_rules =
-                is_proxy || self.has_own_rules && other_proxy::has_own_rules().await;
-            let other = match self.args.other_proxy {
-                Some(at) if !is_proxy => self.ask(at).await,
-                _ => Health::Silent,
-            };
-            proxy = role::proxy(Proxies {
-                is_selected: kube_proxy.is_some_and(|set| set.selects(&labels)),
-                other,
-                has_own_rules: self.has_own_rules,
-                knows_server: self.knows_server,
-            });
-        }
+        let proxy_now = current.map(|role| role.proxy);
+        let proxy = self.proxy(&node, record.proxy(self.me), proxy_now).await?;
+        let has_choice = self.args.proxy == ProxyMode::Auto && proxy != ProxyRole::Other;
         let announces_now = current.is_some_and(|role| role.announces);
+        let announces = match record.announcement() {
+            Some(holder) => holder == Holder::Ferrolb,
+            None => speakers
+                .iter()
+                .all(|set| role::announces(set, &node.labels, announces_now)),
+        };
+        // A migration labels the nodes only if MetalLB has BGP peers.
+        let may_peer =
+            |set: &Workload| !set.is_migrating() || node.labels.contains_key(SPEAKER_LABEL);
         let metrics_port = self.args.metrics.map(|at| at.port());
-        let announces = speakers
-            .iter()
-            .all(|set| role::announces(set, &labels, announces_now));
         Ok(Role {
             proxy,
+            datapath: record.datapath(self.me).filter(|_| has_choice),
             announces,
-            // Only a migration with BGP labels the nodes.
-            yields_sessions: announces && has_speaker && labels.contains_key(SPEAKER_LABEL),
-            yields_metrics_port: has_speaker && metrics_port == Some(METALLB_METRICS_PORT),
+            yields_sessions: announces && speaker.is_some_and(may_peer),
+            yields_metrics_port: speaker.is_some() && metrics_port == Some(METALLB_METRICS_PORT),
         })
     }
 
-    /// Checks the other proxy's health. Without a DaemonSet, a restart looks like a removal, so a short silence counts as unready.
-    async fn ask(&mut self, at: SocketAddr) -> Health {
+    async fn proxy(
+        &mut self,
+        node: &OwnNode,
+        recorded: Option<Holder>,
+        current: Option<ProxyRole>,
+    ) -> Result<ProxyRole, String> {
+        let set = self.kube_proxy.borrow().clone()?.pop();
+        if current.is_none() && recorded.is_none() && !other_proxy::has_own_rules().await {
+            self.verify_succession(node).await?;
+        }
+        let mut seen = Proxies {
+            recorded,
+            is_selected: set.as_ref().is_some_and(|set| set.selects(&node.labels)),
+            is_built_in: self.is_built_in(node)?,
+            is_successor: self.successor.borrow().as_ref() == Some(&node.uid)
+                || current == Some(ProxyRole::Ours)
+                || set.is_some_and(|set| set.is_restricted()),
+            other: Health::Silent,
+            has_own_rules: false,
+        };
+        let mut role = ProxyRole::Other;
+        if self.args.proxy.is_ours() {
+            self.has_own_rules = current.is_some_and(|role| role != ProxyRole::Other)
+                || self.has_own_rules && other_proxy::has_own_rules().await;
+            seen.has_own_rules = self.has_own_rules;
+            // As the proxy, the agent itself responds at the health port.
+            if current != Some(ProxyRole::Ours) {
+                seen.other = self.other_health(recorded).await;
+            }
+            if current.is_none() && seen.needs_evidence() {
+                seen.is_successor = seen.has_own_rules
+                    || self.has_server
+                        && evidence::has_no_proxy(self.client, self.namespace).await?;
+            }
+            role = role::proxy(seen);
+        }
+        if recorded.is_some_and(|holder| holder != Holder::Ferrolb) {
+            publish(&self.successor, None);
+        } else if role == ProxyRole::Ours || self.has_server && seen.is_declared() {
+            publish(&self.successor, Some(node.uid.clone()));
+        }
+        Ok(role)
+    }
+
+    /// Updates the stored succession at startup, because the node's proxy may have changed while no agent ran.
+    async fn verify_succession(&self, node: &OwnNode) -> Result<(), String> {
+        if self.has_server
+            && node.built_in.is_some()
+            && other_proxy::rules_of_kube_proxy()
+                .await
+                .is_some_and(|rules| !rules.is_empty())
+        {
+            publish(&self.successor, Some(node.uid.clone()));
+        } else if self.successor.borrow().is_some()
+            && evidence::serves_cluster_ips(self.client).await?
+        {
+            publish(&self.successor, None);
+        }
+        Ok(())
+    }
+
+    fn is_built_in(&mut self, node: &OwnNode) -> Result<bool, String> {
+        if node.built_in != Some(BuiltIn::AsOnServers) {
+            return Ok(node.built_in == Some(BuiltIn::Enabled));
+        }
+        let servers = self
+            .servers
+            .get_or_insert_with(|| follow::servers(self.client));
+        let settings = servers.borrow().clone()?;
+        Ok(settings.is_empty() || settings.contains(&BuiltIn::Enabled))
+    }
+
+    async fn other_health(&mut self, recorded: Option<Holder>) -> Health {
+        let Some(at) = self.args.other_proxy else {
+            return Health::Silent;
+        };
         let health = other_proxy::health(at, self.has_own_rules).await;
         if health != Health::Silent {
             self.last_answer = Some(Instant::now());
-        } else if !self.has_seen_daemon_set
+        } else if recorded == Some(Holder::Fallback)
             && self
                 .last_answer
-                .is_some_and(|at| at.elapsed() < SILENCE_TIMEOUT)
+                .is_some_and(|at| at.elapsed() < RESTART_TIME)
         {
             return Health::Unready;
         }
         health
     }
 
-    /// Waits until the Node's labels or a watched DaemonSet change. Cancel safe.
+    /// Waits until a watched object changes. Cancel safe.
     pub(super) async fn changed(&mut self) {
         tokio::select! {
-            Ok(()) = self.labels.changed() => {}
+            Ok(()) = self.record.changed() => {}
+            Ok(()) = self.node.changed() => {}
             Ok(()) = self.kube_proxy.changed() => {}
             Ok(()) = self.of_metallb.changed() => {}
+            Some(()) = async { self.servers.as_mut()?.changed().await.ok() } => {}
             else => std::future::pending().await,
         }
     }
 
     pub(super) async fn next_role(&mut self, current: Role) -> Role {
-        let polls = self.args.proxy.is_ours() && current.proxy != ProxyRole::Ours;
+        let mut polls = self.args.proxy.is_ours() && current.proxy != ProxyRole::Ours;
         loop {
             tokio::select! {
                 () = self.changed() => {}
@@ -134,8 +234,19 @@ impl<'a> Observer<'a> {
             if let Ok(role) = self.role(Some(current)).await
                 && role != current
             {
-                return role;
+                // A restarted agent announces nothing until it has listed all objects, and k3s stops the API server with kube-proxy.
+                if self.client.apiserver_version().await.is_ok() {
+                    return role;
+                }
+                polls = true;
             }
         }
+    }
+}
+
+/// Sends a value only if it has changed.
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    if *sender.borrow() != value {
+        sender.send_replace(value);
     }
 }

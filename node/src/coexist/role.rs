@@ -1,13 +1,18 @@
-//! Derives an agent's role from the state of MetalLB and of another proxy. Pure.
+//! Derives an agent's role from the roles record, and from the state of MetalLB and of another proxy. Pure.
 //!
 //! ```text
-//!            no other proxy is meant to run here, and none answers
-//!    Other  ------------------------------------------------------>  Ours
-//!      ^                                                              |
-//!      '---- kube-proxy serves ----  Leaving  <---- kube-proxy is meant to run here
+//!            the role is ferrolb's, and no other proxy responds
+//!    Other  ---------------------------------------------------->  Ours
+//!     | ^                                                           |
+//!     | '-- the other proxy serves --  Leaving  <-- the role is another proxy's
+//!     |                                   ^
+//!     '------->  Fallback  ---------------'
+//!   `proxy: fallback`, while no other proxy responds
 //! ```
 
+use super::record::Holder;
 use super::workload::{Labels, SPEAKER_LABEL, Workload};
+use crate::config::ProxyMode;
 use crate::other_proxy::Health;
 
 /// Which proxy serves Service traffic on a node.
@@ -16,12 +21,16 @@ pub(crate) enum ProxyRole {
     Ours,
     /// ferrolb keeps its rules up to date, but leaves kube-proxy's ports free.
     Leaving,
+    /// Like `Leaving`, but kube-proxy has stopped, so ferrolb removes its stale rules.
+    Fallback,
     Other,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Role {
     pub(crate) proxy: ProxyRole,
+    /// The recorded datapath, which replaces the choice of `--proxy auto`.
+    pub(crate) datapath: Option<ProxyMode>,
     pub(crate) announces: bool,
     /// The agent announces, but leaves BGP to the MetalLB speaker on its node. A router accepts one session per node.
     pub(crate) yields_sessions: bool,
@@ -39,8 +48,8 @@ impl Role {
             (ProxyRole::Other, true) if may_proxy => {
                 "ferrolb only announces, beside another proxy: `ferrolb migrate apply` replaces kube-proxy"
             }
-            (ProxyRole::Leaving, _) => {
-                "ferrolb is the proxy only until kube-proxy serves, whose DaemonSet selects the node"
+            (ProxyRole::Leaving | ProxyRole::Fallback, _) => {
+                "ferrolb is the proxy only until kube-proxy serves: `ferrolb migrate apply` or `undo` completes the change"
             }
             (_, false) => {
                 "MetalLB announces, and ferrolb waits: `ferrolb migrate apply` takes over"
@@ -56,28 +65,44 @@ impl Role {
 /// The observations that decide a node's proxy role.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Proxies {
+    pub(super) recorded: Option<Holder>,
     /// kube-proxy's DaemonSet selects the node.
     pub(super) is_selected: bool,
+    /// The distribution is configured to start kube-proxy on the node.
+    pub(super) is_built_in: bool,
+    /// The node has no third proxy: it had none at all, or ferrolb, or a kube-proxy whose removal shows in the API.
+    pub(super) is_successor: bool,
     pub(super) other: Health,
     pub(super) has_own_rules: bool,
-    /// The agent reaches the API server without a ClusterIP. If not, it could not start after a boot without another proxy.
-    pub(super) knows_server: bool,
+}
+
+impl Proxies {
+    /// Whether the API shows that kube-proxy is meant to run on the node.
+    pub(super) fn is_declared(self) -> bool {
+        self.is_selected || self.is_built_in
+    }
+
+    /// Whether the role depends on evidence that the node has no third proxy.
+    pub(super) fn needs_evidence(mut self) -> bool {
+        let without = proxy(self);
+        self.is_successor = true;
+        proxy(self) != without
+    }
 }
 
 pub(super) fn proxy(seen: Proxies) -> ProxyRole {
-    if seen.is_selected {
-        return match seen.has_own_rules && seen.other != Health::Serving {
-            true => ProxyRole::Leaving,
-            false => ProxyRole::Other,
-        };
-    }
-    match seen.other == Health::Silent && (seen.knows_server || seen.has_own_rules) {
-        true => ProxyRole::Ours,
-        false => ProxyRole::Other,
+    // Whatever the record says, ferrolb does not compete with a running kube-proxy.
+    let is_free = !seen.is_selected && seen.other == Health::Silent;
+    match seen.recorded {
+        Some(Holder::Ferrolb) if is_free => ProxyRole::Ours,
+        Some(Holder::Fallback) if is_free => ProxyRole::Fallback,
+        None if is_free && seen.is_successor && !seen.is_built_in => ProxyRole::Ours,
+        _ if seen.has_own_rules && seen.other != Health::Serving => ProxyRole::Leaving,
+        _ => ProxyRole::Other,
     }
 }
 
-/// Whether the agent on a Node with these labels announces VIPs, given MetalLB's speaker DaemonSet.
+/// Whether the agent on a Node with these labels announces VIPs without a recorded role, given MetalLB's speaker DaemonSet.
 pub(super) fn announces(speakers: &Workload, labels: &Labels, announces_now: bool) -> bool {
     // During a migration both answer ARP and NDP, so that there is no gap. All agents take part, so that hand-back preserves
     // connections when a MetalLB speaker attracts a VIP to its node.
@@ -101,39 +126,38 @@ mod tests {
     #[test]
     fn a_node_has_one_proxy_and_no_rules_that_nobody_updates() {
         use Health::{Serving, Silent, Unready};
-        use ProxyRole::{Leaving, Other, Ours};
-        for (case, is_selected, other, has_own_rules, knows_server, expected) in [
-            ("beside kube-proxy", true, Serving, false, true, Other),
-            ("kube-proxy starts later", true, Silent, false, true, Other),
+        use ProxyRole::{Fallback, Leaving, Other, Ours};
+        let [ours, fallback, theirs] = [Holder::Ferrolb, Holder::Fallback, Holder::Other].map(Some);
+        for (case, recorded, facts, other, expected) in [
+            ("kube-proxy starts", ours, "selected", Silent, Other),
+            ("its pod ends", ours, "", Serving, Other),
+            ("after apply", ours, "built-in", Silent, Ours),
+            ("Cilium", None, "", Silent, Other),
+            ("k3s restarts", None, "built-in successor", Silent, Other),
+            ("k3s disables it", None, "successor", Silent, Ours),
             (
-                "k3s, or a pod that ends",
-                false,
-                Serving,
-                false,
-                true,
-                Other,
-            ),
-            ("the same, unwell", false, Unready, false, true, Other),
-            ("Cilium", false, Silent, false, false, Other),
-            ("nobody else", false, Silent, false, true, Ours),
-            (
-                "the address was taken away",
-                false,
+                "k3s enables it",
+                None,
+                "built-in successor rules",
                 Silent,
-                true,
-                false,
-                Ours,
+                Leaving,
             ),
-            ("its image is pulled", true, Silent, true, true, Leaving),
-            ("before its first pass", true, Unready, true, true, Leaving),
-            ("it is back", true, Serving, true, true, Other),
+            ("on to Cilium", theirs, "successor", Silent, Other),
+            ("image pull", ours, "selected rules", Silent, Leaving),
+            ("not yet started", theirs, "rules", Silent, Leaving),
+            ("reboot in undo", fallback, "", Silent, Fallback),
+            ("first sync", fallback, "rules", Unready, Leaving),
+            ("it is back", fallback, "rules", Serving, Other),
         ] {
             let seen = Proxies {
-                is_selected,
+                recorded,
+                is_selected: facts.contains("selected"),
+                is_built_in: facts.contains("built-in"),
+                is_successor: facts.contains("successor"),
                 other,
-                has_own_rules,
-                knows_server,
+                has_own_rules: facts.contains("rules"),
             };
+            assert_eq!(seen.needs_evidence(), case == "Cilium", "{case}");
             assert_eq!(proxy(seen), expected, "{case}");
         }
     }

@@ -12,7 +12,7 @@ use kube::{Api, Client};
 use tracing::{info, warn};
 
 use super::launch::{Inheritance, Launch};
-use super::observer::Observer;
+use super::observer::{Observer, POLL_INTERVAL};
 use super::role::{ProxyRole, Role};
 use crate::config::AgentConfig;
 use crate::error::Error;
@@ -49,16 +49,16 @@ async fn supervise(args: &AgentConfig) -> Result<(), Error> {
     let access = start::access(args, config.as_ref());
     let has_kubeconfig =
         access.usual || access.kubeconfig.is_some() || access.proxy_kubeconfig.is_some();
-    let knows_server = has_kubeconfig || access.server.is_some() || access.master.is_some();
-    if !knows_server {
+    let has_server = has_kubeconfig || access.server.is_some() || access.master.is_some();
+    if !has_server && !ferrolb_source::internal::knows_api_servers() {
         info!(
-            "the API server is reached at its ClusterIP, which needs another proxy. If this node has none, set --server (Helm: server)"
+            "connecting through the API server's ClusterIP. If this cluster has never had a service proxy, set --server (Helm: server)"
         );
     }
     let client = access.connect().await.map_err(Error::failed)?.client;
     let host = nix::unistd::gethostname().map_err(Error::failed)?;
     let me = identity::name(args, config.as_ref(), &host.to_string_lossy());
-    let mut observer = Observer::start(&client, args, &me, knows_server);
+    let mut observer = Observer::start(&client, args, &me, has_server);
     let Some(mut role) = signals
         .unless(first_role(&mut observer, args, &me))
         .await
@@ -72,10 +72,12 @@ async fn supervise(args: &AgentConfig) -> Result<(), Error> {
         let launch = Launch {
             role: Some(role),
             reason: role.reason(args.proxy.is_ours()),
-            knows_server,
+            has_server,
+            keeps_foreign: Some(observer.keeps_foreign()),
             has_speaker: Some(observer.has_speaker()),
             inheritance: inheritance.take(),
-            replaces_kube_proxy: role.proxy == ProxyRole::Ours && !was_proxy,
+            replaces_kube_proxy: matches!(role.proxy, ProxyRole::Ours | ProxyRole::Fallback)
+                && !was_proxy,
         };
         info!(proxy = ?role.proxy, announces = role.announces, "{}", launch.reason.unwrap_or("ferrolb waits for no other program"));
         let config = launch.restrict(args.clone());
@@ -123,6 +125,7 @@ async fn first_role(
         };
         tokio::select! {
             () = observer.changed() => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = &mut serve => return Err(Error::failed("the socket for `ferrolb status` was closed")),
             Some(request) = requests.recv() => waiting::answer(request, me, ProxyChoice::named(None), vec![unread]),
         }

@@ -18,6 +18,10 @@ pub const KUBE_PROXY_LABEL: &str = "ferrolb.io/kube-proxy";
 pub const SPEAKER_LABEL: &str = "ferrolb.io/metallb";
 /// The annotation that marks a DaemonSet whose migration is in progress.
 pub const MIGRATING: &str = "ferrolb.io/migrating";
+/// The field of a node affinity with which a migration restricts a workload.
+pub const REQUIRED_AFFINITY: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+/// The prefix of the labels that restrict a workload.
+const LABEL_PREFIX: &str = "ferrolb.io/";
 /// The kind of a workload that a kubelet starts from a file.
 pub const STATIC_POD: &str = "static Pod";
 /// MetalLB's controller and speaker.
@@ -49,6 +53,11 @@ pub enum Program {
 }
 
 impl Program {
+    /// Whether the program is part of ferrolb.
+    pub fn is_ferrolb(self) -> bool {
+        matches!(self, Self::Controller | Self::Node | Self::Announcer)
+    }
+
     /// Identifies a container's program by its image. ferrolb's image may have any name, so `is_ours` comes from the pod's label.
     pub fn of(container: &Value, is_ours: bool) -> Option<Self> {
         let args = container["args"].as_array().map_or(&[][..], Vec::as_slice);
@@ -108,8 +117,10 @@ pub struct Workload {
     pub coexists: bool,
     /// The images of all containers in the pod template.
     pub images: Vec<String>,
-    /// The pod template's `nodeSelector`.
+    /// The pod template's `nodeSelector`, and the label that a migration's node affinity requires.
     pub node_selector: Labels,
+    /// The pod template's `affinity`, without that of a migration.
+    pub affinity: Value,
     /// The annotations of the workload itself, not of its pods.
     pub annotations: Labels,
     /// The `updateStrategy` of a DaemonSet.
@@ -126,6 +137,12 @@ impl Workload {
     pub fn selects(&self, labels: &Labels) -> bool {
         let mut selector = self.node_selector.iter();
         self.wanted > 0 && selector.all(|(name, value)| labels.get(name) == Some(value))
+    }
+
+    /// Whether the workload was stopped, on some or all nodes, so that ferrolb replaces it.
+    pub fn is_restricted(&self) -> bool {
+        let mut labels = self.node_selector.keys();
+        labels.any(|label| label.starts_with(LABEL_PREFIX))
     }
 
     /// Whether the workload has the annotation [`MIGRATING`].
@@ -165,7 +182,8 @@ pub fn read(kind: &'static str, object: &DynamicObject) -> Option<Workload> {
     }
     let is_set = |name| list("env").any(|set| set["name"] == name && set["value"] == "true");
     let images = template["spec"]["containers"].as_array()?.iter();
-    Some(Workload {
+    let (node_selector, affinity) = placement(&template["spec"]);
+    let mut workload = Workload {
         program,
         flags: Flags(words.map(str::to_owned).collect()),
         inherits: is_set(INHERIT_VARIABLE),
@@ -173,8 +191,8 @@ pub fn read(kind: &'static str, object: &DynamicObject) -> Option<Workload> {
         images: images
             .filter_map(|c| Some(c["image"].as_str()?.to_owned()))
             .collect(),
-        node_selector: serde_json::from_value(template["spec"]["nodeSelector"].clone())
-            .unwrap_or_default(),
+        node_selector,
+        affinity,
         annotations: object.annotations().clone(),
         update_strategy: object.data["spec"]["updateStrategy"].clone(),
         is_observed: object.data["status"]["observedGeneration"].as_i64()
@@ -191,7 +209,26 @@ pub fn read(kind: &'static str, object: &DynamicObject) -> Option<Workload> {
         ])
         .max(u64::from(kind == STATIC_POD)),
         ready: largest(&["/status/readyReplicas", "/status/numberReady"]),
-    })
+    };
+    // Reapplying its manifest may scale a restricted Deployment up, but the pods stay pending.
+    if kind == "Deployment" && workload.is_restricted() {
+        workload.pods = workload.ready;
+    }
+    Some(workload)
+}
+
+/// Reads [`Workload::node_selector`] and [`Workload::affinity`] from a pod's spec.
+fn placement(pod: &Value) -> (Labels, Value) {
+    let mut selector: Labels =
+        serde_json::from_value(pod["nodeSelector"].clone()).unwrap_or_default();
+    let mut affinity = pod["affinity"].clone();
+    let terms = &affinity["nodeAffinity"][REQUIRED_AFFINITY]["nodeSelectorTerms"];
+    let label = terms[0]["matchExpressions"][0]["key"].as_str();
+    if let Some(label) = label.filter(|label| label.starts_with(LABEL_PREFIX)) {
+        selector.insert(label.to_owned(), "true".to_owned());
+        affinity["nodeAffinity"][REQUIRED_AFFINITY].take();
+    }
+    (selector, affinity)
 }
 
 /// The command and the arguments of a container.

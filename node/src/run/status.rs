@@ -101,8 +101,9 @@ impl StatusCollector {
         if let Some(proxy) = &parts.proxy {
             let is_elected = speaks(&parts.speaker.snapshot.borrow(), &self.me);
             let proxy = proxy.snapshot.borrow();
+            let problems = self.launch.unexpected(&proxy.problems);
             self.publisher
-                .proxy_problems(&proxy.problems, self.cache.entries(), is_elected);
+                .proxy_problems(&problems, self.cache.entries(), is_elected);
             // The first pass changes the status of every Service, and needs the CPU.
             if proxy.is_starting {
                 self.publisher.postpone(now);
@@ -158,7 +159,7 @@ impl StatusCollector {
         problems.extend(parts.key_file.as_ref().and_then(|p| p.borrow().clone()));
         problems.extend(listeners.problems());
         if let Some(proxy) = &parts.proxy {
-            problems.extend_from_slice(&proxy.snapshot.borrow().problems);
+            problems.extend(self.launch.unexpected(&proxy.snapshot.borrow().problems));
         }
         problems.extend_from_slice(&parts.bgp.snapshot.borrow().problems);
         problems
@@ -220,7 +221,7 @@ impl StatusCollector {
             is_proxy_starting: proxy.is_some_and(|proxy| !proxy.passed),
             announces: self.launch.announces(),
             speaks_bgp: self.launch.speaks_bgp(),
-            knows_server: self.launch.knows_server,
+            knows_server: self.launch.has_server,
             hand_back: hand_back.is_on,
             kept_connections: hand_back.connections,
             ..status

@@ -84,6 +84,15 @@ fn each_mode_of_the_chart_has_the_objects_of_its_kustomization() {
                 }
             }
         }
+        for name in ["roles", "api-servers"] {
+            let key = (
+                "ConfigMap".to_owned(),
+                format!("ferrolb-system/ferrolb-{name}"),
+            );
+            let metadata = chart.get_mut(&key).unwrap()["metadata"].as_object_mut();
+            let annotations = metadata.unwrap().remove("annotations").unwrap();
+            assert_eq!(annotations["helm.sh/resource-policy"], "keep");
+        }
         assert!(built.len() > 10, "{built:?}");
         for (key, object) in &built {
             assert_eq!(chart.get(key), Some(object), "{overlay}: {key:?}");
@@ -135,10 +144,10 @@ fn the_charts_pass_lint_and_refuse_values_that_they_do_not_have() {
             "proxy=none,node.args={--lb-class=lan}",
             "set `loadBalancerClass`",
         ),
-        ("proxy=nftables", "set `server` to its address"),
+        ("roles.proxy=ipvs", "roles/proxy"),
         ("pools.lan={192.0.2.10-50}", "pools"),
         ("pools.LAN={192.0.2.0/28}", "LAN"),
-        ("proxy=ipvs", "set `server` to its address"),
+        ("roles.announce=other", "announce"),
     ] {
         let refused = template(&[settings]).unwrap_err();
         assert!(refused.contains(said), "{settings}: {refused}");
@@ -471,4 +480,30 @@ fn the_chart_asks_the_cluster_for_what_its_values_leave_out() {
          spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: a}]}}}\n",
     );
     assert_eq!(has(), [false; 4]);
+}
+
+#[test]
+fn helm_changes_only_the_roles_that_its_values_set() {
+    need!(
+        "helm_changes_only_the_roles_that_its_values_set",
+        Need::Plane
+    );
+    let plane = Plane::start();
+    let kubeconfig = format!("--kubeconfig={}", plane.kubeconfig(User::Admin).display());
+    let upgrade = |more: &str| {
+        let arguments = ["upgrade", "--install", "ferrolb", &kubeconfig, more];
+        run("helm", &arguments, "helm/ferrolb").unwrap();
+        let record = plane.get("/api/v1/namespaces/default/configmaps/ferrolb-roles");
+        record.unwrap()["data"].clone()
+    };
+    assert_eq!(
+        upgrade("--set=roles.proxy=other"),
+        json!({"proxy": "other"})
+    );
+    let migrated = json!({"allocation": "ferrolb"});
+    let patch = json!({"data": migrated}).to_string();
+    plane.kubectl(&["patch", "configmap/ferrolb-roles", "-p", &patch]);
+    assert_eq!(upgrade("--reset-values"), migrated);
+    // Helm 3 merges on the client.
+    assert_eq!(upgrade("--server-side=false"), migrated);
 }

@@ -127,7 +127,7 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     says(&plane, "check --pre", 0, &["warn   the cluster lacks"]);
     apply(&plane, "before.yaml", &predecessors());
     let waits = [
-        "runs, so ferrolb leaves the addresses to MetalLB",
+        "manages Services, so ferrolb leaves their IPs unchanged",
         "warn   DaemonSet kube-system/kube-proxy runs",
     ];
     says(&plane, "check --pre", 0, &waits);

@@ -150,7 +150,7 @@ fn an_assignment_is_one_write_with_the_rights_of_the_installation_and_one_event(
             let resource = resource.trim_end_matches("/status");
             !matches!(
                 resource,
-                "events" | "leases" | "ipaddresspools" | "configurationstates"
+                "events" | "leases" | "configmaps" | "ipaddresspools" | "configurationstates"
             )
         });
         let names: Vec<&str> = about.map(|w| w.object_ref.name.as_str()).collect();

@@ -11,6 +11,7 @@ mod containers;
 mod control_plane;
 mod controller;
 mod faults;
+mod finish;
 mod install;
 mod killed;
 mod manual;

@@ -219,7 +219,7 @@ impl Reader {
             "--create-namespace",
             "--create-namespace --set server=https://192.0.2.1:6443",
         ));
-        assert!(said.contains("There is nothing to change"), "{said}");
+        assert!(said.contains("ferrolb has taken over"), "{said}");
         self.types(INSTALL, "kubectl label");
         self.apply(ENDPOINTS);
         for example in ["coredns-svc-lb", "nginx-lb", "web-svc-lb.yaml"] {
@@ -395,6 +395,13 @@ fn the_commands_of_the_documents_install_use_upgrade_and_remove_it() {
     reader.replaces_metallb_and_kube_proxy(address);
     reader.leaves();
     reader.answer(address, 0);
+    let undo = reader.run("ferrolb migrate undo --print");
+    for text in [
+        "patch daemonset kube-proxy",
+        "--image=registry.example/ferrolb:next",
+    ] {
+        assert!(undo.contains(text), "{undo}");
+    }
     reader.types(INSTALL, "kubectl debug");
     reader.until(
         "kubectl get pods -l app.kubernetes.io/managed-by=kubectl-debug",

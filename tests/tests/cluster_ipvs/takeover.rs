@@ -478,3 +478,71 @@ fn an_agent_gives_its_node_to_kube_proxy_and_takes_it_back_as_the_daemon_set_say
         .ip(&format!("route del {}\n", echo.outside));
     ferrolb_tests::rows::serving(&cluster).unwrap();
 }
+
+#[test]
+fn nftables_only_the_record_hands_a_node_to_a_built_in_kube_proxy_whose_silence_is_no_consent() {
+    need!(
+        "nftables_only_the_record_hands_a_node_to_a_built_in_kube_proxy_whose_silence_is_no_consent",
+        Need::Root,
+        Need::Only(Datapath::Nftables),
+        Need::Ferrolb,
+        Need::Plane,
+        Need::CoreDns,
+        Need::Tool("nginx"),
+        Need::Tool("iptables")
+    );
+    let mut cluster = cluster();
+    cluster.admit_kube_proxy();
+    let _logs = cluster.keep_logs();
+    let plane = std::sync::Arc::clone(&cluster.api().plane);
+    let (node, setup) = (cluster.nodes[0].netns().clone(), cluster.setup.clone());
+    let restart = |cluster: &mut Cluster| {
+        stop(cluster);
+        cluster.nodes[0].start_agent(&setup);
+    };
+    let record = |holder: Option<&str>| {
+        let patch = serde_json::json!({"data": {"proxy.node-1": holder}}).to_string();
+        plane.kubectl(&[
+            "-nferrolb-system",
+            "patch",
+            "cm/ferrolb-roles",
+            "-p",
+            &patch,
+        ]);
+    };
+    let annotate = |text: &str| plane.kubectl(&["annotate", "--overwrite", "node/node-1", text]);
+    let shows = |cluster: &Cluster, field: &str, text: &str| {
+        wait::expect(text, SOON, || {
+            let status = cluster.nodes[0].status(&setup)?;
+            let is_shown = status["settled"] == true && status[field].to_string().contains(text);
+            is_shown.then_some(()).ok_or(status.to_string())
+        });
+    };
+    restart(&mut cluster);
+    record(Some("fallback"));
+    shows(&cluster, "proxyReason", "until kube-proxy serves");
+    let proxy = cluster.start_kube_proxy(0, "iptables");
+    wait::until("ferrolb's rules are gone", SOON, || {
+        !node
+            .sh("nft", &["list", "tables"])
+            .contains("inet ferrolb_nft\n")
+    });
+    record(None);
+
+    // The agent starts while kube-proxy is down.
+    end(proxy);
+    restart(&mut cluster);
+    shows(&cluster, "problems", "has no service proxy");
+    annotate(r#"k3s.io/node-args=["server"]"#);
+    restart(&mut cluster);
+    shows(&cluster, "problems", "has no service proxy");
+
+    // The manual of 0.2.0 replaces the kube-proxy of k3s without `ferrolb migrate`.
+    annotate(r#"k3s.io/node-args=["server","--disable-kube-proxy","true"]"#);
+    shows(&cluster, "proxy", "nftables");
+    wait::until("kube-proxy's rules are gone", SOON, || {
+        ferrolb_on(&node, &["migrate", "clean"]).contains("left nothing")
+    });
+    annotate("k3s.io/node-args-");
+    ferrolb_tests::rows::serving(&cluster).unwrap();
+}

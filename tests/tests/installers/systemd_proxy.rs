@@ -109,7 +109,7 @@ fn roll_back(site: &Site) {
     });
     assert!(run.output.contains(START), "{UNDO} must print the step");
     assert!(run.succeeded, "{UNDO} failed");
-    assert_eq!(recorded_proxy(site), "other");
+    assert_eq!(recorded_proxy(site), "");
 }
 
 fn on_all_nodes(site: &Site, command: &str) {

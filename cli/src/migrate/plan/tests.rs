@@ -20,7 +20,7 @@ fn merge(into: &mut Value, patch: &Value) {
                     .retain(|_, value| !value.is_null() && *value != json!({}));
             }
         }
-        Value::Array(items) => items
+        Value::Array(items) if into.is_array() => items
             .iter()
             .enumerate()
             .for_each(|(at, item)| merge(&mut into[at], item)),
@@ -168,4 +168,25 @@ fn what_was_stopped_by_hand_comes_back_and_an_announcer_leaves_kube_proxy_alone(
     );
     let steps = plan(&Objects::new().survey(false), Side::Ferrolb, None, false);
     assert!(!steps.is_empty() && !format!("{steps:?}").contains("kube-proxy"));
+}
+
+#[test]
+fn a_takeover_changes_no_field_of_a_daemon_sets_manifest_and_keeps_its_affinity() {
+    let own = json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": "edge", "operator": "Exists"}]}]});
+    for (affinity, uses_selector) in [
+        (json!({"podAntiAffinity": {"any": 1}}), false),
+        (json!({"nodeAffinity": {"preferred": 1}}), false),
+        (json!({"nodeAffinity": {REQUIRED_AFFINITY: own}}), true),
+    ] {
+        let mut before = Objects::new();
+        before.0[1]["spec"]["template"]["spec"]["affinity"] = affinity;
+        let after = before.history(Side::Ferrolb, false).pop().unwrap();
+        let mut reapplied = after.0[1].clone();
+        merge(&mut reapplied, &before.0[1]);
+        assert_eq!(reapplied, after.0[1]);
+        let selector = &reapplied["spec"]["template"]["spec"]["nodeSelector"];
+        assert_eq!(selector.is_object(), uses_selector);
+        assert_eq!(after.survey(false).workloads[1].wanted, 0);
+        assert_eq!(after.history(Side::Others, false).pop(), Some(before));
+    }
 }

@@ -92,6 +92,12 @@ spec:
               name: ferrolb
               key: server
               optional: true
+        - name: FERROLB_API_SERVERS
+          valueFrom:
+            configMapKeyRef:
+              name: ferrolb-api-servers
+              key: endpoints
+              optional: true
         resources:
           requests:
             cpu: 10m
@@ -110,17 +116,3 @@ spec:
         configMap:
           name: ferrolb-log
           optional: true
----
-# A drain of several nodes leaves one controller running.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: ferrolb-controller
-  namespace: ferrolb-system
-spec:
-  maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: ferrolb
-      app.kubernetes.io/component: controller

@@ -54,6 +54,12 @@ spec:
               name: ferrolb
               key: server
               optional: true
+        - name: FERROLB_API_SERVERS
+          valueFrom:
+            configMapKeyRef:
+              name: ferrolb-api-servers
+              key: endpoints
+              optional: true
         # Variables and not arguments, so that the image of an earlier version still starts with these manifests.
         - name: FERROLB_INHERIT_KUBE_PROXY_CONFIG
           value: "true"

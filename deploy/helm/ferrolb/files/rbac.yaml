@@ -122,6 +122,11 @@ rules:
   resources: [leases]
   resourceNames: [ferrolb-controller]
   verbs: [get, update]
+# The API servers' endpoints, for pods that start without a service proxy.
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [ferrolb-api-servers]
+  verbs: [patch]
 # In a large cluster, this Lease tells the agents which Nodes changed.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]

@@ -1,23 +1,17 @@
 {{/* What the cluster can tell in place of a value. Under `helm template`, `lookup` finds nothing. */}}
 
-{{/* The API server's own address. With it, an agent becomes the proxy wherever kube-proxy does not run, so none is found beside a third proxy. */}}
+{{/*
+The API server's direct URL, as kubeadm has recorded it. With that URL, an agent can start before any service proxy works, and then becomes
+the proxy. Cilium may still be starting in a new cluster, so its clusters get no URL.
+*/}}
 {{- define "ferrolb.server" -}}
 {{- if or .Values.server .Values.kubeProxyConfig }}{{ .Values.server }}
 {{- else }}
 {{- $kubeconfig := "" }}
-{{- $set := lookup "apps/v1" "DaemonSet" "kube-system" "kube-proxy" }}
-{{- $isReplaced := dig "spec" "template" "spec" "nodeSelector" dict $set | toJson | contains "ferrolb.io/" }}
 {{- $before := lookup "v1" "ConfigMap" .Release.Namespace "ferrolb" | dig "data" "server" "" }}
-{{- if or $isReplaced (dig "status" "desiredNumberScheduled" 0 $set) }}
+{{- if not (lookup "apps/v1" "DaemonSet" "kube-system" "cilium") }}
 {{- $kubeconfig = lookup "v1" "ConfigMap" "kube-system" "kube-proxy" | dig "data" "kubeconfig.conf" "" }}
-{{- else if not $before }}
-{{- /* CoreDNS is ready only if some proxy leads it to the API server. */}}
-{{- $hasDns := lookup "apps/v1" "Deployment" "kube-system" "coredns" | dig "status" "readyReplicas" 0 }}
-{{- /* That may be an earlier release of ferrolb, whose rules and Leases outlast it. */}}
-{{- range (lookup "coordination.k8s.io/v1" "Lease" .Release.Namespace "").items }}
-{{- if ne (dig "metadata" "annotations" "ferrolb.io/proxy" "none" .) "none" }}{{ $hasDns = false }}{{ end }}
-{{- end }}
-{{- if not (or $hasDns (lookup "apps/v1" "DaemonSet" "kube-system" "cilium")) }}
+{{- if not (or $kubeconfig $before) }}
 {{- $kubeconfig = lookup "v1" "ConfigMap" "kube-public" "cluster-info" | dig "data" "kubeconfig" "" }}
 {{- end }}
 {{- end }}

@@ -8,7 +8,7 @@ A workload of the kustomize base with the values of this chart.
 {{- $image := .root.Values.image }}
 {{- $pod := .object.spec.template.spec }}
 {{- $container := first $pod.containers }}
-{{- $_ := set $container "image" (printf "%s:%s" $image.repository ($image.tag | default .root.Chart.AppVersion)) }}
+{{- $_ := set $container "image" (include "ferrolb.image" .root) }}
 {{- $_ := set $pod "serviceAccountName" (include "ferrolb.name" (dict "name" $pod.serviceAccountName "root" .root)) }}
 {{- if $image.pullPolicy }}{{ $_ := set $container "imagePullPolicy" $image.pullPolicy }}{{ end }}
 {{- if .root.Values.kubeProxyConfig }}
@@ -61,6 +61,10 @@ A workload of the kustomize base with the values of this chart.
 {{/* Not empty unless it is turned off. `helm upgrade --reuse-values` leaves out the defaults of values that are new. */}}
 {{- define "ferrolb.inherits" -}}
 {{- if ne (toString .Values.inheritKubeProxyConfig) "false" }}true{{ end }}
+{{- end }}
+
+{{- define "ferrolb.image" -}}
+{{- printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
 {{- end }}
 
 {{- define "ferrolb.poolNamespace" -}}
