@@ -23,16 +23,16 @@ use crate::headings::{
     ANNOUNCING_HEADING, CLUSTER_HEADING, MEMBERS_HEADING, STATUS_HEADING, TRAFFIC_HEADING,
 };
 
-/// What serves the traffic of the announced addresses.
+/// The service proxy that forwards VIP traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Proxy {
-    /// ferrolb itself, with IPVS and nftables
+    /// ferrolb forwards with IPVS and nftables
     Ipvs,
-    /// ferrolb itself, with nftables alone
+    /// ferrolb forwards with nftables only
     Nftables,
-    /// ipvs where the host supports it, otherwise nftables
+    /// IPVS where the host supports it, otherwise nftables
     Auto,
-    /// Another proxy: only announce, change nothing in the kernel
+    /// Another proxy forwards, and ferrolb announces the VIPs
     None,
 }
 
@@ -50,11 +50,11 @@ impl Proxy {
 /// Which addresses in `spec.externalIPs` are served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ExternalIps {
-    /// Those that have no other owner in the cluster or on its networks
+    /// Serve IPs that have no other owner in the cluster or on its networks
     On,
-    /// Of those, only the ones in an address pool
+    /// Like `on`, but serve only IPs that are in a pool
     Pools,
-    /// None
+    /// Serve no externalIPs
     Off,
 }
 
@@ -83,45 +83,46 @@ impl FromStr for Member {
 
 const NODE_EXAMPLES: &str = "\
 Examples:
-  A node of a cluster:
+  On a cluster node:
     ferrolb node --kubeconfig /etc/ferrolb/kubeconfig \\
       --state /var/lib/ferrolb --key-file /etc/ferrolb.key
-  One machine, no API server:
+  On one machine, without an API server:
     ferrolb node --manifests /etc/ferrolb --state /var/lib/ferrolb \\
       --node-ip 192.0.2.1
-  Three machines that share a key:
+  On three machines that share a key:
     ferrolb node --manifests /etc/ferrolb --state /var/lib/ferrolb \\
       --node-name a --key-file /etc/ferrolb.key \\
       --member a=192.0.2.1 --member b=192.0.2.2 --member c=192.0.2.3
-  Beside another service proxy:
+  Alongside another service proxy:
     ferrolb node --manifests /etc/ferrolb --state /var/lib/ferrolb \\
       --node-ip 192.0.2.1 --proxy none
 
-A subfolder of the manifests folder sets the namespace of objects that name
-none. To make a key, run this on one machine and copy the file to the others:
+Objects without a namespace take the name of their manifest subdirectory.
+To create a key, run this on one machine and copy the file to the others:
   (umask 077; head -c 32 /dev/urandom > /etc/ferrolb.key)
 
-After SIGTERM, a node with its own proxy keeps its addresses for 10 s, so that
-it can restart. After SIGINT, it hands them over to the others first.
+After SIGTERM, an agent that is also the proxy keeps its VIPs for 10 s to allow
+a restart. After SIGINT, the agent hands its VIPs over before it exits.
 
-Exit codes: 0 stopped by SIGTERM or SIGINT, 1 it cannot run, 2 a mistake in the
+Exit codes: 0 stopped by SIGTERM or SIGINT, 1 a fatal error, 2 invalid
 arguments.";
 
 /// Access to a cluster's API, and which part of the cluster ferrolb serves. Each argument sets its own heading, because a heading
 /// for the whole group would also apply to the arguments after it.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ClusterArgs {
-    /// File with the address and credentials of the API server. Without FILE,
-    /// the one that kubectl uses [default: --server, or the service account of the pod]
+    /// Kubeconfig for the API server. Without FILE, use kubectl's kubeconfig [default: --server, or
+    /// the pod's service account]
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "FILE", num_args = 0..=1)]
     pub(crate) kubeconfig: Option<Option<PathBuf>>,
 
-    /// Context in the kubeconfig [default: its current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "kubeconfig")]
     pub(crate) context: Option<String>,
 
-    /// URL of the API server, used with the credentials of the pod. Needed
-    /// where ferrolb is the proxy that makes the ClusterIP of the API server work
+    /// Direct API server URL, used with the pod's credentials. Required only if the cluster has
+    /// never had a service proxy; otherwise, pods fall back to the API server endpoints that the
+    /// controller has recorded
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "URL", env = "FERROLB_SERVER")]
     pub(crate) server: Option<String>,
 
@@ -135,8 +136,8 @@ pub(crate) struct ClusterArgs {
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "CLASS")]
     pub(crate) lb_class: Option<String>,
 
-    /// In a cluster, do only what MetalLB and kube-proxy do not do, and follow
-    /// when they stop or start
+    /// Follow the roles in the ConfigMap ferrolb-roles. For a role that is not recorded, do only
+    /// the work that MetalLB and kube-proxy are not doing. Applies only in a cluster
     #[arg(long, help_heading = CLUSTER_HEADING, env = crate::survey::workload::COEXIST_VARIABLE)]
     pub(crate) coexist: bool,
 }
@@ -164,16 +165,15 @@ impl ClusterArgs {
 #[derive(Debug, Args)]
 #[command(after_help = NODE_EXAMPLES)]
 pub(crate) struct NodeArgs {
-    /// Folder of Kubernetes YAML to serve instead of a cluster. Changes are
-    /// followed
+    /// Manifest directory to serve instead of a cluster. The agent watches it for changes
     #[arg(long, value_name = "DIR", conflicts_with_all = ["kubeconfig", "context", "namespace"])]
     pub(crate) manifests: Option<PathBuf>,
 
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 
-    /// Folder for state that must survive a restart: assigned addresses, original
-    /// sysctls
+    /// Directory for state that must survive a restart. It stores the assigned IPs and the original
+    /// sysctl values
     #[arg(long, value_name = "DIR")]
     pub(crate) state: PathBuf,
 
@@ -187,143 +187,137 @@ pub(crate) struct NodeArgs {
     )]
     pub(crate) node_name: Option<String>,
 
-    /// Address of this node, one per family [default: its --member, or the
-    /// InternalIPs of its Node; with --manifests and neither of them, the
-    /// address of the default route]
+    /// This node's IP, one per IP family [default: its --member IP or its Node's InternalIPs;
+    /// failing both, with --manifests, the default route's source IP]
     #[arg(long, value_name = "IP")]
     pub(crate) node_ip: Vec<IpAddr>,
 
-    /// A node that runs ferrolb; give one for each node, this one included
-    /// [default: the Nodes on which ferrolb runs, see --agents-service]
+    /// A node that runs an agent; repeat for every node, including this one [default: the Nodes
+    /// found through --agents-service]
     #[arg(long = "member", value_name = "NAME=IP", help_heading = MEMBERS_HEADING)]
     pub(crate) members: Vec<Member>,
 
-    /// Headless Service that selects the pods of `ferrolb node`. Its
-    /// EndpointSlices say on which Nodes ferrolb runs
+    /// Headless Service that selects the agent pods. Its EndpointSlices determine which Nodes are
+    /// members
     #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key, help_heading = MEMBERS_HEADING)]
     pub(crate) agents_service: ObjectKey,
 
-    /// File with the key that all members share, at least 16 bytes. Needed with
-    /// more than one member
+    /// File with the members' shared key, at least 16 bytes. Required with more than one member
     #[arg(long, value_name = "FILE", help_heading = MEMBERS_HEADING)]
     pub(crate) key_file: Option<PathBuf>,
 
-    /// UDP port on which the members talk
+    /// UDP port for membership traffic
     #[arg(long, value_name = "PORT", default_value_t = ferrolb_node::config::DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..), help_heading = MEMBERS_HEADING)]
     pub(crate) port: u16,
 
-    /// Range of the ClusterIPs, one per family. Connections to unused addresses
-    /// in it are refused [default: with --manifests what pools and subnets leave
-    /// of 10.96.0.0/12, else none]
+    /// ClusterIP range, one per IP family. Connections to unused IPs in the range are rejected
+    /// [default: with --manifests, 10.96.0.0/12 excluding pools and subnets; otherwise none]
     #[arg(long, value_name = "CIDR", help_heading = TRAFFIC_HEADING)]
     pub(crate) service_cidr: Vec<IpNet>,
 
-    /// File with a KubeProxyConfiguration. It replaces one in the manifests
-    /// folder. Without --kubeconfig, its kubeconfig is used for the cluster
+    /// KubeProxyConfiguration file, which overrides one in the manifest directory. The kubeconfig
+    /// that it names is used unless --kubeconfig is set
     #[arg(long, value_name = "FILE", help_heading = TRAFFIC_HEADING)]
     pub(crate) config: Option<PathBuf>,
 
-    /// In a cluster and without --config, start with the settings in the
-    /// ConfigMap kube-system/kube-proxy, if there is one. kube-proxy's flags
-    /// override single settings
+    /// Read the settings in the ConfigMap kube-system/kube-proxy at startup, if it exists. Applies
+    /// in a cluster without --config. kube-proxy's flags override individual settings
     #[arg(long, env = crate::survey::workload::INHERIT_VARIABLE, help_heading = TRAFFIC_HEADING)]
     pub(crate) inherit_kube_proxy_config: bool,
 
-    /// What serves the traffic: ferrolb with ipvs or nftables, auto for the first
-    /// of these that the kernel has, or none beside another proxy
+    /// Datapath for Service traffic, or none to keep another proxy. auto keeps the datapath that
+    /// the node has used before, including kube-proxy's IPVS. Otherwise it chooses IPVS, unless a
+    /// kernel module is missing, a firewall filters INPUT or the node runs in a user namespace
     #[arg(long, value_enum, default_value = "ipvs", help_heading = TRAFFIC_HEADING)]
     pub(crate) proxy: Proxy,
 
-    /// Forwarding method where neither a Service nor its pool names one: nat, or
-    /// direct, which keeps client addresses, and connections when a node crashes
+    /// Forwarding method unless a Service or its pool sets one: nat or direct. Direct forwarding
+    /// (direct server return, DSR) preserves the client source IP, and connections survive a crash
+    /// of the announcing node
     #[arg(long, value_name = "METHOD", default_value = "nat", help_heading = TRAFFIC_HEADING)]
     pub(crate) forwarding: Forwarding,
 
-    /// Which addresses in spec.externalIPs to serve; Kubernetes has deprecated
-    /// the field since 1.36, turns it off by default in 1.40 and drops it in
-    /// 1.43 (KEP-5707)
+    /// Which IPs in spec.externalIPs to serve. Kubernetes deprecates the field in 1.36, disables it
+    /// by default in 1.40 and removes it in 1.43 (KEP-5707)
     #[arg(long, value_enum, value_name = "WHICH", default_value = "on", help_heading = TRAFFIC_HEADING)]
     pub(crate) external_ips: ExternalIps,
 
-    /// Where to answer over HTTP, at /healthz, whether this node is ready; port 0
-    /// for nowhere [default: healthzBindAddress of the KubeProxyConfiguration or
-    /// 0.0.0.0:10256, and none without such a configuration]
+    /// HTTP listen address for the /healthz readiness check; port 0 disables it [default: with a
+    /// KubeProxyConfiguration, its healthzBindAddress or 0.0.0.0:10256; otherwise disabled]
     #[arg(long, value_name = "IP:PORT", value_parser = healthz, help_heading = STATUS_HEADING)]
     pub(crate) healthz_bind_address: Option<SocketAddr>,
 
-    /// Where to show metrics over HTTP, at /metrics; port 0 shows none
-    /// [default: metricsBindAddress of the KubeProxyConfiguration, else
-    /// 127.0.0.1:10249, and none with --proxy none]
+    /// HTTP listen address for /metrics; port 0 disables it [default: the KubeProxyConfiguration's
+    /// metricsBindAddress or 127.0.0.1:10249; disabled with --proxy none]
     #[arg(long, value_name = "IP:PORT", value_parser = metrics, help_heading = STATUS_HEADING)]
     pub(crate) metrics_bind_address: Option<SocketAddr>,
 
-    /// Announce new addresses without asking the LAN who has them (RFC 5227).
-    /// Needed where a router answers ARP for every address
+    /// Announce new VIPs without probing for IP conflicts (RFC 5227). Required if a router answers
+    /// ARP for every IP (proxy ARP)
     #[arg(long, help_heading = ANNOUNCING_HEADING)]
     pub(crate) no_probes: bool,
 
-    /// Announce even if this Node has the label
-    /// node.kubernetes.io/exclude-from-external-load-balancers, as control-plane
-    /// nodes do. Each node decides this for itself
+    /// Announce VIPs even if this Node has the label
+    /// node.kubernetes.io/exclude-from-external-load-balancers, as control-plane nodes do. The
+    /// setting applies only to this node
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set, help_heading = ANNOUNCING_HEADING)]
     pub(crate) ignore_exclude_lb: bool,
 
-    /// Never announce on interfaces whose names begin with one of these. They
-    /// replace the default, which is MetalLB's: interfaces of containers
+    /// Never announce VIPs on interfaces with these name prefixes. The list replaces the default,
+    /// which excludes container interfaces as MetalLB does
     #[arg(long, value_name = "PREFIX", value_delimiter = ',', default_values = ferrolb_node::config::SOFTWARE, help_heading = ANNOUNCING_HEADING)]
     pub(crate) exclude_interfaces: Vec<String>,
 
-    /// How many times a node announces an address that it has taken over, by
-    /// gratuitous ARP or unsolicited neighbour advertisements
+    /// Number of gratuitous ARP packets or unsolicited neighbour advertisements to send after
+    /// taking over a VIP
     #[arg(long, value_name = "N", default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..=100), help_heading = ANNOUNCING_HEADING)]
     pub(crate) garp_repeat: u32,
 
-    /// Seconds between two of these announcements. The first three take half a
+    /// Seconds between the --garp-repeat announcements. The first three are sent within half a
     /// second
     #[arg(long, value_name = "SECONDS", default_value = "1.1", value_parser = pause, help_heading = ANNOUNCING_HEADING)]
     pub(crate) garp_interval: Duration,
 
-    /// Seconds between two announcements of an address after that; 0 for none
+    /// Seconds between periodic announcements of a VIP after the initial burst; 0 disables them
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = refresh, help_heading = ANNOUNCING_HEADING)]
     pub(crate) garp_refresh: Duration,
 
-    /// The most ARP frames that ferrolb sends on an interface in a second; 0 for
-    /// no limit. For switches with dynamic ARP inspection: 10 if they allow 15
+    /// Maximum ARP frames per second on each interface; 0 means no limit. Set 10 if your switch's
+    /// dynamic ARP inspection allows 15
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000), help_heading = ANNOUNCING_HEADING)]
     pub(crate) arp_rate_limit: u32,
 
-    /// How long a BGP router keeps this node's routes after its agent has stopped.
-    /// It must cover a restart, with the pull of a new image
+    /// How long a BGP router keeps this node's routes after the agent stops (graceful restart).
+    /// Allow enough time for a restart, including an image pull
     #[arg(long, value_name = "SECONDS", default_value_t = ferrolb_bgp::run::DEFAULT_RESTART_TIME, value_parser = clap::value_parser!(u16).range(1..=4095), help_heading = ANNOUNCING_HEADING)]
     pub(crate) bgp_restart_time: u16,
 
-    /// Masquerade traffic between pods of this node that goes through a Service.
-    /// Needed where the pods share a bridge and br_netfilter is not loaded
+    /// Masquerade (SNAT) Service traffic between pods on this node. Required if the pods share a
+    /// bridge and br_netfilter is not loaded
     #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) bridged_pods: bool,
 
-    /// Go on sending new connections to the endpoints of a node that does not
-    /// answer, until Kubernetes or the manifests take them out, and ping no pods
+    /// Keep sending new connections to endpoints on an unreachable node until Kubernetes or the
+    /// manifests remove them, and do not ping pods
     #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) keep_unreachable_endpoints: bool,
 
-    /// Let a move of an address reset its TCP connections, instead of handing
-    /// them back to the node that had the address
+    /// Reset TCP connections when a VIP moves, instead of forwarding them to the previous owner
     #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) no_hand_back: bool,
 
-    /// Do not count connections in conntrack. Only those that are lost on this
-    /// node are reported then, and with nftables Services have no traffic metrics
+    /// Do not count connections in conntrack. The agent then reports only connections lost on this
+    /// node, and the nftables datapath has no Service traffic metrics
     #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) no_accounting: bool,
 
-    /// Follow the annotation ferrolb.io/weight of the cluster's Pods, or of those
-    /// with these labels. Needs the right to list and watch Pods
+    /// Apply the ferrolb.io/weight annotation of all Pods, or of the Pods that match SELECTOR.
+    /// Requires RBAC permission to list and watch Pods
     #[arg(long, value_name = "SELECTOR", num_args = 0..=1, default_missing_value = "", conflicts_with = "manifests", help_heading = TRAFFIC_HEADING)]
     pub(crate) pod_weights: Option<String>,
 
-    /// Folder of the net sysctls. In a container with a read-only /proc/sys, the
-    /// place where the host's folder is mounted
+    /// Directory of the net sysctls. If the container's /proc/sys is read-only, mount the host's
+    /// directory and give its path here
     #[arg(
         long,
         value_name = "DIR",
@@ -337,32 +331,29 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE", default_value = ferrolb_node::config::DEFAULT_SOCKET, help_heading = STATUS_HEADING)]
     pub(crate) socket: PathBuf,
 
-    /// Group whose members may use the socket besides root
+    /// Group that may use the socket in addition to root
     #[arg(long, value_name = "GROUP", help_heading = STATUS_HEADING)]
     pub(crate) socket_group: Option<String>,
 
-    /// Factor for the timers between the members. With 0.5, another node has the
-    /// addresses of a dead one after a quarter of a second, but takes a busy node
-    /// for dead more often. Emulated machines need up to 20. All members need the
-    /// same
+    /// Multiplier for the failure detection timers, which must be the same on all members. With
+    /// 0.5, failover takes a quarter of a second, but busy nodes are more often mistaken for failed
+    /// ones. Emulated machines need up to 20
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = scale, help_heading = MEMBERS_HEADING)]
     pub(crate) timer_scale: f64,
 
-    /// Seconds between two audits, which repair what others changed in the kernel
+    /// Seconds between audits, which repair external changes to the kernel state
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds, help_heading = TRAFFIC_HEADING)]
     pub(crate) audit: Duration,
 
-    /// With --proxy none or --coexist: where the other proxy answers health checks. While it
-    /// says that it does not serve, other nodes announce the addresses. Port 0:
-    /// it is not asked
+    /// Health check address of the other proxy, with --proxy none or --coexist. While that proxy
+    /// reports that it is unhealthy, other nodes announce the VIPs. Port 0 disables the check
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:10256", value_parser = healthz, help_heading = TRAFFIC_HEADING)]
     pub(crate) other_proxy_healthz: Option<SocketAddr>,
 
     #[command(flatten)]
     pub(crate) log: crate::log::LogArgs,
 
-    /// kube-proxy's name for the URL of the API server; it replaces the one in
-    /// the kubeconfig
+    /// kube-proxy's flag for the API server URL; it overrides the URL in the kubeconfig
     #[arg(long, value_name = "URL", hide = true, conflicts_with = "manifests")]
     pub(crate) master: Option<String>,
 

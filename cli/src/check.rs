@@ -28,17 +28,17 @@ use crate::survey::{self, judge::NO_OTHER_BALANCER};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  Can this machine run a node? If one runs, is all well? Run it as root:
+  Check this machine's prerequisites and any running agent (as root):
     ferrolb check
     ferrolb check --proxy nftables
-  Can ferrolb be installed in this cluster, instead of or beside its proxy?
+  Check a cluster before installing, to replace or to keep its proxy:
     ferrolb check --pre --kubeconfig
     ferrolb check --pre --kubeconfig --proxy none
-  Is it installed, and is all well?
+  Check an existing installation:
     ferrolb check --kubeconfig
 
-Exit codes: 0 there is no fault, 1 the API server did not answer or refused,
-2 a mistake in the arguments, 3 there is a fault.";
+Exit codes: 0 no fault was found, 1 the API server was unreachable or refused
+the request, 2 invalid arguments, 3 a fault was found.";
 
 /// The title of the warning about a default-deny firewall.
 pub(crate) const FIREWALL: &str = "no firewall drops the traffic of Services";
@@ -52,7 +52,7 @@ const NET_RAW: u64 = 1 << 13;
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// What is to serve the traffic of the announced addresses [default: as for the node that runs here, else ipvs]
+    /// Datapath to check [default: the running agent's datapath, otherwise ipvs]
     #[arg(long, value_enum)]
     proxy: Option<Proxy>,
 

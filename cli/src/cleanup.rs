@@ -19,24 +19,26 @@ use crate::reply_path;
 const CLEANUP_EXAMPLES: &str = "\
 Examples:
   ferrolb cleanup --state /var/lib/ferrolb
-  ferrolb cleanup --state /var/lib/ferrolb --keep-ipvs    # kube-proxy goes on
+  ferrolb cleanup --state /var/lib/ferrolb --keep-ipvs    # for kube-proxy
 
-Removes kube-ipvs0 with its addresses, the virtual servers on them, ferrolb's
-firewall-mark servers and the table `inet ferrolb`. In ipvs.excludeCIDRs, it
-removes only the addresses and virtual servers of Services. Restores the
-sysctls that the node changed, but leaves forwarding on for containers that were
-attached since. Of the nftables datapath, it removes the table
-`inet ferrolb_nft` and the local routes of the Services' addresses. It also
-removes the tables of hand-back and of direct forwarding. Stop the node
-first. Assigned addresses are kept, and --proxy auto chooses a datapath again.
+Stop the agent first. For IPVS, the command removes kube-ipvs0 with its IPs and
+their virtual servers, ferrolb's firewall-mark servers and the table
+`inet ferrolb`. Within ipvs.excludeCIDRs, it removes only the IPs and virtual
+servers of Services. For nftables, it removes the table `inet ferrolb_nft` and
+the local routes for Service IPs. The hand-back and direct forwarding tables are
+also removed.
 
-Exit codes: 0 everything was removed, 1 something could not be removed, 2 a
-mistake in the arguments.";
+Sysctls return to their original values, but IP forwarding stays enabled for
+containers attached in the meantime. IP assignments are kept, and --proxy auto
+chooses a datapath again.
+
+Exit codes: 0 everything was removed, 1 something could not be removed,
+2 invalid arguments.";
 
 #[derive(Debug, Args)]
 #[command(after_help = CLEANUP_EXAMPLES)]
 pub(crate) struct CleanupArgs {
-    /// The node's --state folder
+    /// The agent's --state directory
     #[arg(long, value_name = "DIR")]
     pub(crate) state: PathBuf,
     /// Keep kube-ipvs0 and the virtual servers for kube-proxy in ipvs mode, which takes them over with all open connections. Remove

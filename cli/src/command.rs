@@ -19,53 +19,53 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Announce addresses and serve Services on this node
+    /// Run the agent, which announces VIPs and proxies Services
     Node(Box<crate::args::NodeArgs>),
-    /// Assign addresses to the Services of a cluster
+    /// Assign load-balancer IPs to a cluster's Services
     Controller(crate::controller::ControllerArgs),
-    /// Hold one address for the API servers of a cluster
+    /// Provide a control-plane VIP for a cluster's API servers
     #[command(after_help = crate::control_plane::EXAMPLES)]
     ControlPlane(crate::control_plane::ControlPlaneArgs),
-    /// Print the definitions (CRDs) of the kinds that ferrolb uses
+    /// Print the CRDs that ferrolb uses
     #[command(after_help = crate::crds::EXAMPLES)]
     Crds,
     /// Check this machine or a cluster, before or after installing
     #[command(after_help = crate::check::EXAMPLES)]
     Check(crate::check::CheckArgs),
-    /// Check manifests and say in which line something is wrong
+    /// Validate manifests and report errors with line numbers
     #[command(after_help = crate::validate::EXAMPLES)]
     Validate(crate::validate::ValidateArgs),
-    /// Show the Services of this node or of a cluster, and who announces them
+    /// Show Services and VIP owners on this node or in a cluster
     Status(crate::status::args::StatusArgs),
-    /// Explain why a Service is served or not, step by step
+    /// Diagnose a Service step by step
     #[command(after_help = crate::explain::EXAMPLES)]
     Explain(crate::explain::ExplainArgs),
-    /// Show the status in the browser, with moves as they happen
+    /// Show live status and failovers in a web UI
     #[command(after_help = crate::ui::EXAMPLES)]
     Ui(crate::ui::UiArgs),
-    /// Let other nodes take over the addresses of a node, before maintenance
+    /// Move all VIPs off a node before maintenance
     #[command(after_help = crate::drain::EXAMPLES)]
     Drain(crate::drain::DrainArgs),
-    /// Let a drained node announce addresses again
+    /// Let a drained node announce VIPs again
     #[command(after_help = crate::drain::UNDRAIN_EXAMPLES)]
     Undrain(crate::drain::NodeChoice),
-    /// Spread the load-balancer addresses evenly over the nodes
+    /// Spread the VIPs evenly over the nodes
     #[command(after_help = crate::rebalance::EXAMPLES)]
     Rebalance(crate::rebalance::RebalanceArgs),
-    /// Give the nodes of a cluster a new key, without a restart
+    /// Rotate the agents' shared key without a restart
     #[command(after_help = crate::rotate_key::EXAMPLES)]
     RotateKey(crate::rotate_key::RotateKeyArgs),
-    /// Remove what a node created in this kernel and restore the sysctls
+    /// Remove the agent's kernel state and restore the sysctls
     Cleanup(crate::cleanup::CleanupArgs),
-    /// Move from other programs to ferrolb
+    /// Migrate from another load balancer or proxy to ferrolb
     #[command(subcommand, after_help = crate::migrate::EXAMPLES)]
     Migrate(crate::migrate::Migrate),
-    /// Print the version of this program, and those in a cluster
+    /// Print the version of this binary and of a cluster's pods
     #[command(after_help = crate::version::EXAMPLES)]
     Version(crate::version::VersionArgs),
     /// Print a completion script for a shell
     Completions(crate::completions::CompletionArgs),
-    /// Write manual pages, one for each command
+    /// Write a man page for each command
     #[command(after_help = crate::man::EXAMPLES)]
     Man(crate::man::ManArgs),
 }

@@ -8,7 +8,7 @@ use crate::error::{Error, print};
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  ferrolb completions bash > /etc/bash_completion.d/ferrolb")]
 pub(crate) struct CompletionArgs {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(value_enum)]
     pub(crate) shell: Shell,
 }

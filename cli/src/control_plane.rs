@@ -17,35 +17,35 @@ use crate::headings::STATUS_HEADING;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  The same line on each control-plane machine, before `kubeadm init` or `join`:
+  Run this on every control-plane machine, before `kubeadm init` or `join`:
     ferrolb control-plane 192.0.2.100 --key-file /etc/ferrolb.key \\
       --member a=192.0.2.1 --member b=192.0.2.2 --member c=192.0.2.3
-  Who has the address, and why:
+  Show which machine owns the VIP, and why:
     ferrolb status --control-plane
     ferrolb explain --control-plane
 
-The address is on a machine whose API server is ready, if there is one. To make
-a key, run this on one machine and copy the file to the others:
+The VIP goes to a machine with a ready API server, if there is one. To create a
+key, run this on one machine and copy the file to the others:
   (umask 077; head -c 32 /dev/urandom > /etc/ferrolb.key)
 
-After SIGTERM, the holder keeps the address for 10 s, so that it can restart.
-After SIGINT, it hands it over first.
+After SIGTERM, the owner keeps the VIP for 10 s to allow a restart. After
+SIGINT, the owner hands the VIP over before it exits.
 
-Exit codes: 0 stopped by SIGTERM or SIGINT, 1 it cannot run, 2 a mistake in the
+Exit codes: 0 stopped by SIGTERM or SIGINT, 1 a fatal error, 2 invalid
 arguments.";
 
 #[derive(Debug, Args)]
 #[command(override_usage = "ferrolb control-plane ADDRESS --key-file FILE --member NAME=IP...")]
 pub(crate) struct ControlPlaneArgs {
-    /// A free IPv4 or IPv6 address of the machines' LAN
+    /// The VIP: an unused IPv4 or IPv6 address on the LAN
     #[arg(value_name = "ADDRESS", value_parser = usable)]
     address: IpAddr,
 
-    /// A control-plane machine; give one for each, this one included
+    /// A control-plane machine; repeat for every machine, including this one
     #[arg(long = "member", value_name = "NAME=IP", required = true)]
     members: Vec<Member>,
 
-    /// File with the members' key. It has at least 16 bytes, and may come later
+    /// File with the shared key. It needs at least 16 bytes, and may be created after startup
     #[arg(long, value_name = "FILE")]
     key_file: PathBuf,
 
@@ -53,34 +53,34 @@ pub(crate) struct ControlPlaneArgs {
     #[arg(long, value_name = "PORT", default_value_t = 6443, value_parser = value_parser!(u16).range(1..))]
     api_port: u16,
 
-    /// Credentials for an API server that refuses anonymous requests. Without it,
-    /// those of the kubelet of kubeadm, k3s or RKE2. The file may come later
+    /// Kubeconfig for probing the API server. Used if anonymous requests are refused. Defaults to
+    /// the kubelet's credentials from kubeadm, k3s or RKE2. The file may be created after startup
     #[arg(long, value_name = "FILE")]
     probe_kubeconfig: Option<PathBuf>,
 
-    /// Another TCP port that must be open at ADDRESS. Without it, a machine's API
-    /// server counts as unready. RKE2 needs 9345
+    /// Another TCP port that must be open on the VIP. While it is closed, the machine's API server
+    /// counts as not ready. RKE2 needs 9345
     #[arg(long = "extra-port", value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     extra_ports: Vec<u16>,
 
-    /// Print a static pod with this image. It runs the command as it is given
+    /// Print a static pod with this image. The pod runs this command with the same arguments
     #[arg(long, value_name = "IMAGE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     static_pod: Option<String>,
 
-    /// UDP port on which the members talk
+    /// UDP port for membership traffic
     #[arg(long, value_name = "PORT", default_value_t = 7951, value_parser = value_parser!(u16).range(1..))]
     port: u16,
 
-    /// Factor for the timers between the members. All need the same
+    /// Multiplier for the failure detection timers. Use the same value on all members
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = scale)]
     timer_scale: f64,
 
-    /// Take the address without asking the LAN who has it (RFC 5227). Needed where
-    /// a router answers ARP for every address
+    /// Claim the VIP without probing for IP conflicts (RFC 5227). Required if a router answers ARP
+    /// for every IP (proxy ARP)
     #[arg(long)]
     no_probes: bool,
 
-    /// Folder that remembers a drain
+    /// Directory for the drain state
     #[arg(long, value_name = "DIR", default_value = DEFAULT_STATE)]
     state: PathBuf,
 
@@ -88,7 +88,7 @@ pub(crate) struct ControlPlaneArgs {
     #[arg(long, value_name = "FILE", default_value = DEFAULT_SOCKET, help_heading = STATUS_HEADING)]
     socket: PathBuf,
 
-    /// Where to show metrics; port 0 shows none
+    /// Metrics listen address; port 0 disables metrics
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7951", help_heading = STATUS_HEADING)]
     metrics_bind_address: SocketAddr,
 

@@ -47,17 +47,16 @@ Examples:
     ferrolb controller
   Anywhere, with a kubeconfig:
     ferrolb controller --kubeconfig /etc/kubernetes/ferrolb.conf
-  Beside another load balancer, for Services of class example.com/lan:
+  Alongside another load balancer, for Services of class example.com/lan:
     ferrolb controller --lb-class example.com/lan
 
-In pods, several controllers may run: the one that holds the Lease
-`ferrolb-controller` writes. If it shuts down, another one takes over within a
-second; if it crashes, within --lease-duration. Outside of a pod, set
-POD_NAMESPACE to the namespace of the Lease, or run only one. Services keep
-their addresses while no controller runs.
+Controller pods elect a leader through the Lease `ferrolb-controller`. Another
+replica takes over within a second of a shutdown, or within --lease-duration of
+a crash. Outside a pod, set POD_NAMESPACE to the Lease's namespace, or run only
+one controller. Services keep their IPs while no controller is running.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT, 1 no access to the API server,
-2 a mistake in the arguments.";
+2 invalid arguments.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -65,35 +64,35 @@ pub(crate) struct ControllerArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
 
-    /// Secret with the key that the nodes share. It is created in the
-    /// namespace of the pod if it does not exist; empty: no Secret is created
+    /// Secret with the agents' shared key. If it is missing, the controller creates it in the pod's
+    /// namespace. An empty name disables this
     #[arg(long, value_name = "NAME", default_value = "ferrolb-members")]
     key_secret: String,
 
-    /// Seconds after which another controller replaces one that crashed; at
-    /// least 15 while the API server is slow. Raise it if controllers still take turns
+    /// Seconds before another replica replaces a crashed leader; at least 15 while the API server
+    /// is slow. Increase it if leadership keeps changing
     #[arg(long, value_name = "SECONDS", default_value_t = LEASE_DURATION.as_secs(), value_parser = clap::value_parser!(u64).range(LEASE_DURATION.as_secs()..=300))]
     lease_duration: u64,
 
-    /// Pools to create and to advertise on layer 2, as JSON with a list of ranges
-    /// for each name. Those that were created so and are not named are deleted
+    /// Pools to create and advertise on layer 2. The JSON object maps each name to a list of IP
+    /// ranges. Pools created by this option are deleted when no longer listed
     #[arg(long, value_name = "JSON", env = "FERROLB_POOLS", value_parser = pools::parse)]
     pools: Option<pools::Pools>,
 
-    /// Unix socket at which to answer --probe
+    /// Unix socket that serves --probe
     #[arg(long, value_name = "FILE", env = "FERROLB_PROBE_SOCKET", help_heading = STATUS_HEADING)]
     probe_socket: Option<PathBuf>,
 
-    /// Only ask the controller at that socket whether it is live, or ready
+    /// Probe the controller at --probe-socket and exit
     #[arg(long, value_enum, value_name = "WHAT", requires = "probe_socket", help_heading = STATUS_HEADING)]
     probe: Option<probe::Probe>,
 
-    /// Where to answer over HTTP: /metrics, /healthz and /readyz [default: nowhere]
+    /// Listen address for /metrics, /healthz and /readyz [default: disabled]
     #[arg(long, value_name = "IP:PORT", help_heading = STATUS_HEADING)]
     metrics_bind_address: Option<SocketAddr>,
 
-    /// Serve the page of `ferrolb ui` at this port of 127.0.0.1, and log its
-    /// address. That needs the ClusterRole ferrolb-view [default: no page]
+    /// Serve the web UI on this port of 127.0.0.1, and log its URL. Requires the ClusterRole
+    /// ferrolb-view [default: disabled]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..), help_heading = STATUS_HEADING)]
     ui_port: Option<u16>,
 

@@ -9,8 +9,8 @@ pub(crate) const EXAMPLES: &str = "\
 Example:
   ferrolb crds | kubectl apply -f -
 
-MetalLB's objects of these kinds work with these definitions. Where MetalLB's
-own definitions are installed, keep those.";
+Existing MetalLB resources work with these CRDs. If MetalLB's own CRDs are
+already installed, keep them.";
 
 pub(crate) fn main() -> Result<(), Error> {
     print(

@@ -33,45 +33,44 @@ const MAX_NAMED_ITEMS: usize = 5;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  A node of a cluster, from anywhere:
+  Drain a cluster node, from any machine:
     ferrolb drain node-a
-  The same, and wait up to ten minutes until its connections have ended:
+  Also wait up to ten minutes for its connections to close:
     ferrolb drain node-a --wait --timeout 600
-  The node on this machine:
+  Drain the local agent:
     ferrolb drain --state /var/lib/ferrolb
-  The address of the API servers, from this machine:
+  Move the control-plane VIP off this machine:
     ferrolb drain --control-plane
 
-The node announces each address until another node does, so none goes
-unanswered. Open TCP connections go on through the node, and end if it is
-switched off. An address that no other node can announce stays. A node stays
-drained until `ferrolb undrain`, also after a restart.
+The node announces each VIP until another node takes over, so there is no gap.
+Open TCP connections still pass through the node, and break if it is powered
+off. A VIP stays if no other node can announce it. The drain survives restarts
+and lasts until `ferrolb undrain`.
 
 `kubectl cordon` does less: it moves only the VIPs whose sessions survive a
 move, and withdraws no BGP route.
 
-Exit codes: 0 the node announces nothing, 1 it still does after --timeout, or
-with --wait still has connections, or something failed, 2 a mistake in the
-arguments.";
+Exit codes: 0 the node announces no VIPs, 1 an error, or VIPs (with --wait, also
+connections) remain after --timeout, 2 invalid arguments.";
 
 pub(crate) const UNDRAIN_EXAMPLES: &str = "\
 Examples:
   ferrolb undrain node-a
   ferrolb undrain --state /var/lib/ferrolb
 
-Addresses that moved return only if the node is preferred for them. A node that
-is still cordoned is the last choice on layer 2 until `kubectl uncordon`.
+A VIP moves back only if this node is preferred for it. A cordoned node remains
+the last choice on layer 2 until `kubectl uncordon`.
 
-Exit codes: 0 done, 1 something failed, 2 a mistake in the arguments.";
+Exit codes: 0 done, 1 an error, 2 invalid arguments.";
 
 /// Which node.
 #[derive(Debug, Args)]
 pub(crate) struct NodeChoice {
-    /// Name of a node of the cluster
+    /// Name of a cluster node
     #[arg(value_name = "NODE", required_unless_present_any = ["state", "socket", "control_plane"])]
     node: Option<String>,
 
-    /// The --state folder of the node on this machine, instead of a cluster
+    /// Target the local agent with this --state directory, not a cluster
     #[arg(
         long,
         value_name = "DIR",
@@ -80,11 +79,11 @@ pub(crate) struct NodeChoice {
     )]
     state: Option<PathBuf>,
 
-    /// Mean `ferrolb control-plane` on this machine
+    /// Target the control-plane VIP on this machine
     #[arg(long, conflicts_with = "node")]
     control_plane: bool,
 
-    /// Unix socket of the node on this machine [default: /run/ferrolb/node.sock]
+    /// The local agent's Unix socket [default: /run/ferrolb/node.sock]
     #[arg(
         long,
         value_name = "FILE",
@@ -93,11 +92,11 @@ pub(crate) struct NodeChoice {
     )]
     socket: Option<PathBuf>,
 
-    /// How to reach the cluster [default: $KUBECONFIG, or ~/.kube/config]
+    /// Path to the kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", requires = "node", num_args = 0..=1)]
     kubeconfig: Option<Option<PathBuf>>,
 
-    /// Context in the kubeconfig [default: its current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME", requires = "node")]
     context: Option<String>,
 }
@@ -107,19 +106,19 @@ pub(crate) struct DrainArgs {
     #[command(flatten)]
     choice: NodeChoice,
 
-    /// Namespace of the ServiceL2Status objects, that of the pools
+    /// Namespace of the pools and ServiceL2Status objects
     #[arg(long, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
     namespace: String,
 
-    /// Headless Service that selects the pods of `ferrolb node` in the cluster
+    /// Headless Service that selects the agent pods in the cluster
     #[arg(long, value_name = "NAMESPACE/NAME", default_value = DEFAULT_AGENTS, value_parser = service_key)]
     agents_service: ObjectKey,
 
-    /// Also wait until no connection passes the node any more
+    /// Also wait for connections through the node to close
     #[arg(long, conflicts_with = "control_plane")]
     wait: bool,
 
-    /// Seconds to wait until the node announces nothing, and then for --wait
+    /// Seconds to wait for the VIPs to move, and then for --wait
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
     timeout: Duration,
 }

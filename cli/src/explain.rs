@@ -43,48 +43,49 @@ use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  Why does nobody reach the Service web? Ask the node on this machine:
+  Find out from the local agent why the Service web is unreachable:
     ferrolb explain web
-  The same for whichever Service has an address, with its idle timeout:
+  Look up a Service by IP, and also show its idle timeout:
     ferrolb explain 192.0.2.10 -o wide
-  Ask a cluster, from anywhere:
+  Query a cluster, from any machine:
     ferrolb explain ingress-nginx/ingress-nginx --kubeconfig
-  Why does one client not reach it, although others do?
+  Find out why only one client cannot connect:
     ferrolb explain web --client 192.0.2.7 --kubeconfig
 
-A node knows whether the Service is in its kernel, and why it does not announce
-an address itself. A cluster knows who announces what, and what nodes report.
-It also asks each node about its kernel, by running this command in the pod of
-the node's agent. You need the right to get and create pods/exec there.
+The local agent reports whether the Service is programmed, and why this node
+does not announce a VIP. In a cluster, the command shows the VIP owners and the
+agents' reports. It also runs in each agent pod to inspect the kernel, which
+requires RBAC permission to get and create pods/exec.
 
-Exit codes: 0 the Service is served, 1 nobody answered, 2 a mistake in the
-arguments, 3 there is a fault, 4 there is no such Service.";
+Exit codes: 0 the Service is served, 1 no response, 2 invalid arguments, 3 a
+fault was found, 4 the Service was not found.";
 
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// The Service, by its name or by one of its addresses
+    /// The Service's name, or one of its IPs
     #[arg(
         value_name = "[NAMESPACE/]NAME|ADDRESS",
         required_unless_present = "control_plane"
     )]
     service: Option<String>,
 
-    /// Namespace of the Service, if its name does not say it
+    /// Namespace for an unqualified Service name
     #[arg(short, long, value_name = "NAME", default_value = "default")]
     namespace: String,
 
-    /// Also check the way of this client to the external address: source ranges, and rp_filter and the route of replies on the announcing node
+    /// Also check the path from this client source IP to the VIP. This covers source ranges, and
+    /// the announcing node's rp_filter and return route
     #[arg(long, value_name = "ADDRESS")]
     client: Option<IpAddr>,
 
-    /// Source port of that client, which chooses the node under direct forwarding
+    /// Client source port, which selects the node with direct forwarding
     #[arg(long, value_name = "PORT", requires = "client")]
     client_port: Option<u16>,
 
     #[command(flatten)]
     target: Target,
 
-    /// Headless Service that selects the pods of `ferrolb node` in that cluster
+    /// Headless Service that selects the agent pods
     #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key)]
     agents_service: ObjectKey,
 

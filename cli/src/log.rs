@@ -31,9 +31,8 @@ pub(crate) struct LogArgs {
     #[arg(long, overrides_with = "log_json", help_heading = STATUS_HEADING)]
     log_json: bool,
 
-    /// File with the levels of the log, such as `debug` or
-    /// `info,ferrolb_speaker=debug`. It may come, change and go while the
-    /// program runs. Without it, $FERROLB_LOG counts
+    /// File with log levels, such as `debug` or `info,ferrolb_speaker=debug`. You can create, edit
+    /// or delete the file at runtime. Without the file, $FERROLB_LOG applies
     #[arg(long, value_name = "FILE", help_heading = STATUS_HEADING)]
     log_levels: Option<PathBuf>,
 }

@@ -12,7 +12,7 @@ Example:
 
 #[derive(Debug, Args)]
 pub(crate) struct ManArgs {
-    /// Folder for the pages
+    /// Output directory for the man pages
     #[arg(value_name = "DIR")]
     pub(crate) folder: PathBuf,
 }

@@ -25,43 +25,43 @@ use crate::{api, status, steps, survey};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  See what runs in the cluster, what would change, and what to do first:
+  Preview the migration and its prerequisites:
     ferrolb migrate check
-  Take over from MetalLB and kube-proxy, and give the cluster back:
+  Take over from MetalLB and kube-proxy, or roll back:
     ferrolb migrate apply
     ferrolb migrate undo
-  Remove them for good, after a takeover:
+  Remove MetalLB and kube-proxy permanently after a takeover:
     ferrolb migrate finish
-  See what kube-proxy left on this node, then remove it:
+  List kube-proxy's leftover rules on this node, then remove them:
     ferrolb migrate clean
     ferrolb migrate clean --yes
-  Turn MetalLB's old ConfigMap into IPAddressPools:
+  Convert MetalLB's legacy ConfigMap to IPAddressPools:
     ferrolb migrate config old.yaml > new.yaml
 
-Exit codes: 0 done, 1 something could not be read or removed, 2 a mistake in the
+Exit codes: 0 done, 1 something could not be read or removed, 2 invalid
 arguments, 3 a check found a fault.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Migrate {
-    /// Say what ferrolb would replace in a cluster, and what would change
+    /// Preview what a migration would replace and change
     #[command(after_help = CHECK_EXAMPLES)]
     Check(CheckArgs),
     /// Take over from MetalLB and kube-proxy, without an outage
     #[command(after_help = apply::EXAMPLES)]
     Apply(apply::ApplyArgs),
-    /// Give the cluster back to MetalLB and kube-proxy
+    /// Roll back to MetalLB and kube-proxy
     #[command(after_help = apply::EXAMPLES)]
     Undo(apply::UndoArgs),
     /// Back up and remove MetalLB and kube-proxy, keeping pools and CRDs
     #[command(after_help = finish::EXAMPLES)]
     Finish(finish::FinishArgs),
-    /// Answer `migrate apply` on a node
+    /// Inspect a node for `migrate apply`
     #[command(hide = true, after_help = apply::EXAMPLES)]
     Inspect(inspect::InspectArgs),
-    /// List what kube-proxy left in this kernel, and remove it with --yes
+    /// List kube-proxy's leftover rules, and remove them with --yes
     #[command(after_help = CLEAN_EXAMPLES)]
     Clean(CleanArgs),
-    /// Convert MetalLB's old ConfigMap, or pools of kube-vip or Cilium
+    /// Convert MetalLB's legacy ConfigMap, or kube-vip or Cilium pools
     #[command(after_help = config::EXAMPLES)]
     Config(config::ConfigArgs),
 }
@@ -71,21 +71,21 @@ Examples:
   ferrolb migrate check
   ferrolb migrate check --context production -o json
 
-It changes nothing. A line marked `warn` has something to do, and the command
-for it. With a line marked `FAULT`, Services would lose their traffic. It finds
-DaemonSets, Deployments, static Pods and the kube-proxy of k3s, RKE2 and
-MicroK8s. Only `ferrolb migrate apply --print` inspects the nodes themselves.
+The check is read-only. A `warn` line needs action and shows the command to run.
+A `FAULT` line means that Services would lose traffic. The check detects
+DaemonSets, Deployments, static Pods and the kube-proxy in k3s, RKE2 and
+MicroK8s. To inspect the nodes too, run `ferrolb migrate apply --print`.
 
-Exit codes: 0 done, 1 the API server did not answer or refused, 2 a mistake in
-the arguments, 3 there is a fault.";
+Exit codes: 0 done, 1 the API server was unreachable or refused the request,
+2 invalid arguments, 3 a fault was found.";
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// Kubeconfig of the cluster [default: $KUBECONFIG, or ~/.kube/config]
+    /// Path to the kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     kubeconfig: Option<Option<PathBuf>>,
 
-    /// Context in the kubeconfig [default: its current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
 
@@ -93,8 +93,7 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
     pool_namespace: String,
 
-    /// The loadBalancerClass that ferrolb is to serve [default: Services without
-    /// a class]
+    /// The loadBalancerClass that ferrolb will serve [default: Services without a class]
     #[arg(long, value_name = "CLASS")]
     lb_class: Option<String>,
 
@@ -122,24 +121,25 @@ Examples:
   ferrolb migrate clean
   ferrolb migrate clean --yes
 
-Finds the chains and IP sets of kube-proxy's iptables and ipvs modes and the
-tables of its nftables mode, and nothing else: rules of the kubelet, of CNIs and
-of network policies stay. Virtual servers and kube-ipvs0 stay too, because
-`ferrolb node` takes them over, or with --proxy nftables removes them. Stop
-kube-proxy first. If externalSetMarkChain of the CNI plugin portmap is
-KUBE-MARK-MASQ, remove that setting first.
+Stop kube-proxy first. If the portmap CNI plugin sets externalSetMarkChain to
+KUBE-MARK-MASQ, remove that setting beforehand too.
 
-Exit codes: 0 done, 1 something could not be read or removed, 2 a mistake in the
+The command covers only the chains, IP sets and tables of kube-proxy's iptables,
+ipvs and nftables modes. It keeps kubelet, CNI and network policy rules. It also
+keeps the virtual servers and kube-ipvs0, which the agent adopts or, with
+--proxy nftables, removes.
+
+Exit codes: 0 done, 1 something could not be read or removed, 2 invalid
 arguments.";
 
 #[derive(Debug, Args)]
 pub(crate) struct CleanArgs {
-    /// Remove what is listed
+    /// Remove the listed rules
     #[arg(long)]
     yes: bool,
 
-    /// Remove it although ferrolb's proxy does not run here, because a third one
-    /// serves
+    /// Remove the rules even if ferrolb is not this node's proxy. Use this when a third proxy
+    /// serves the node
     #[arg(long, requires = "yes")]
     force: bool,
 }

@@ -10,13 +10,13 @@ use crate::error::Error;
 /// How a command prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Text for people, for a terminal of 80 columns
+    /// Human-readable text that fits 80 columns
     Table,
-    /// The same with more columns
+    /// Text with additional columns
     Wide,
     /// One JSON object
     Json,
-    /// The same as YAML
+    /// One YAML document
     Yaml,
 }
 

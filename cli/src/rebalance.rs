@@ -29,47 +29,46 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  Show what would move in a cluster, then move it:
+  Preview the moves in a cluster, then apply them:
     ferrolb rebalance
     ferrolb rebalance --yes
-  The same without a cluster, on any of the machines:
+  In standalone mode, on any member:
     ferrolb rebalance --state /var/lib/ferrolb --yes
 
-Addresses stay where they are when a node returns, because a move may give UDP
-flows another pod. This command moves as many addresses as are needed, one
-after another. Each is answered all the time. An address moves only to a node
-that may announce it and that is preferred for it at least as much.
+VIPs do not move back when a node returns, because a move may send UDP flows to
+another pod. This command moves only as many VIPs as necessary, one at a time,
+and each stays reachable. A VIP moves only to an eligible node with an equal or
+higher preference.
 
-Exit codes: 0 done or only shown, 1 it took longer than --timeout, or something
-failed, 2 a mistake in the arguments.";
+Exit codes: 0 done or previewed, 1 an error or a timeout, 2 invalid arguments.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RebalanceArgs {
-    /// Move the addresses; without this, only show how many would move
+    /// Move the VIPs; by default, only show how many would move
     #[arg(long)]
     yes: bool,
 
-    /// The --state folder of the node on this machine, instead of a cluster
+    /// Target the local agent with this --state directory, not a cluster
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
 
-    /// Unix socket of the node on this machine [default: /run/ferrolb/node.sock]
+    /// The local agent's Unix socket [default: /run/ferrolb/node.sock]
     #[arg(long, value_name = "FILE", requires = "state")]
     socket: Option<PathBuf>,
 
-    /// How to reach the cluster [default: $KUBECONFIG, or ~/.kube/config]
+    /// Path to the kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", conflicts_with = "state", num_args = 0..=1)]
     kubeconfig: Option<Option<PathBuf>>,
 
-    /// Context in the kubeconfig [default: its current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME", conflicts_with = "state")]
     context: Option<String>,
 
-    /// Namespace of the ServiceL2Status objects, that of the pools
+    /// Namespace of the pools and ServiceL2Status objects
     #[arg(long, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
     namespace: String,
 
-    /// Seconds to wait until the addresses have moved
+    /// Seconds to wait for the VIPs to move
     #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = seconds)]
     timeout: Duration,
 }

@@ -18,27 +18,26 @@ pub(crate) const EXAMPLES: &str = "\
 Example:
   ferrolb rotate-key
 
-The nodes read the new key from the Secret within two minutes. Until the last
-one has it, the previous key counts too, so they hear each other all the time.
-Do not restart nodes meanwhile. `ferrolb status` on a node names those that
-still use the previous key after three minutes.
+The agents read the new key from the Secret within two minutes. The previous key
+stays valid until all agents have switched, so they never lose contact. Do not
+restart agents during the rotation. After three minutes, `ferrolb status` on a
+node lists any members that still use the previous key.
 
-Without a cluster, replace the key file on one machine after the other.
+In standalone mode, replace the key file on one machine at a time.
 
-Exit codes: 0 the Secret has a new key, 1 something failed, 2 a mistake in the
-arguments.";
+Exit codes: 0 the Secret has a new key, 1 an error, 2 invalid arguments.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RotateKeyArgs {
-    /// How to reach the cluster [default: $KUBECONFIG, or ~/.kube/config]
+    /// Path to the kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     kubeconfig: Option<Option<PathBuf>>,
 
-    /// Context in the kubeconfig [default: its current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
 
-    /// Namespace of the nodes' pods
+    /// Namespace of the agent pods
     #[arg(long, short, value_name = "NAME", default_value = "ferrolb-system")]
     namespace: String,
 

@@ -15,24 +15,23 @@ use site::Site;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  The node on this machine:
+  Show the local agent:
     ferrolb ui
-  A whole cluster, from anywhere (the kubeconfig as kubectl finds it):
+  Show a whole cluster, using kubectl's kubeconfig:
     ferrolb ui --kubeconfig
 
-The command prints the address of the page, and runs until Ctrl-C. Only this
-machine can open it. From another one, forward the port first:
+The command prints the web UI's URL and runs until Ctrl-C. The UI listens only
+on localhost. To open it from another machine, forward the port:
   ssh -L 7950:127.0.0.1:7950 MACHINE
 
-Exit codes: 1 nobody answered or the port is taken, 2 a mistake in the
-arguments.";
+Exit codes: 1 no response or the port is in use, 2 invalid arguments.";
 
 #[derive(Debug, Args)]
 pub(crate) struct UiArgs {
     #[command(flatten)]
     pub(crate) target: Target,
 
-    /// Port of the page on this machine
+    /// Local port for the web UI
     #[arg(long, value_name = "PORT", default_value_t = 7950, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) port: u16,
 }

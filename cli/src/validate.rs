@@ -25,26 +25,26 @@ Examples:
   ferrolb validate -f pools.yaml -f services/
   kubectl kustomize . | ferrolb validate -
 
-It reads every kind that a node reads, and MetalLB's and kube-proxy's
-configuration. For Helm, Kustomize and similar files, it says what to check
-instead. If PATH has a pool, it also gives the Services their addresses as a
-node would, and names those that get none. It asks no cluster and no network,
-so it does not know what others already have.
+The command validates every kind that the agent reads, including MetalLB and
+kube-proxy configuration. For Helm, Kustomize and similar files, it suggests
+what to validate instead. If PATH contains a pool, it also simulates IP
+allocation and lists the Services that would get no IP. Validation is offline,
+so it cannot detect IPs already in use in a cluster or on the network.
 
-Exit codes: 0 no problem, 1 there are problems or PATH cannot be read, 2 a
-mistake in the arguments.";
+Exit codes: 0 no problem, 1 there are problems or PATH cannot be read, 2 invalid
+arguments.";
 
 #[derive(Debug, Args)]
 pub(crate) struct ValidateArgs {
-    /// Folder as for `ferrolb node --manifests`, a file, or - for standard input
+    /// A file, a directory as for `ferrolb node --manifests`, or - for standard input
     #[arg(value_name = "PATH", required_unless_present = "filename")]
     paths: Vec<PathBuf>,
 
-    /// The same, as kubectl takes it. All paths are checked together
+    /// A path, given as for kubectl. All paths are validated together
     #[arg(short, long, value_name = "PATH", value_delimiter = ',')]
     filename: Vec<PathBuf>,
 
-    /// What serves the traffic on the nodes that read it
+    /// Datapath of the nodes that will use the manifests
     #[arg(long, value_enum, default_value = "auto")]
     proxy: Proxy,
 

@@ -13,13 +13,12 @@ use crate::status::cluster;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  This program:
+  Show this binary's version:
     ferrolb version
-  The controller and the nodes of a cluster too, for example during a roll-out:
+  Include a cluster's controller and agents, for example during a rollout:
     ferrolb version --kubeconfig
 
-Exit codes: 0 done, 1 the API server did not answer, 2 a mistake in the
-arguments.";
+Exit codes: 0 done, 1 the API server did not respond, 2 invalid arguments.";
 
 #[derive(Debug, Args)]
 pub(crate) struct VersionArgs {

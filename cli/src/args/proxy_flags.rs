@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use self::ValueFormat::{Bool, Gates, List, Number, Text};
 
 /// The `--help` heading for kube-proxy's flags.
-const HEADING: &str = "Instead of --config, with kube-proxy's names";
+const HEADING: &str = "kube-proxy flags (alternative to --config)";
 
 /// How the value of a flag is written.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]

@@ -2,43 +2,43 @@
 
 flags:
 - {name: cluster-cidr, field: clusterCIDR, format: text, value: CIDRS,
-   help: "Ranges of the pods, one per family, separated by a comma"}
+   help: "Pod CIDRs, one per IP family, separated by a comma"}
 - {name: detect-local-mode, field: detectLocalMode, format: text, value: MODE,
-   help: "How the traffic of pods is recognised: ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix"}
+   help: "How to detect pod traffic: ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix"}
 - {name: pod-bridge-interface, field: detectLocal.bridgeInterface, format: text, value: NAME,
-   help: "Bridge of the pods, for BridgeInterface"}
+   help: "Name of the pod bridge, for BridgeInterface"}
 - {name: pod-interface-name-prefix, field: detectLocal.interfaceNamePrefix, format: text, value: PREFIX,
-   help: "Beginning of the names of the pods' interfaces, for InterfaceNamePrefix"}
+   help: "Name prefix of pod interfaces, for InterfaceNamePrefix"}
 - {name: masquerade-all, field: iptables.masqueradeAll, format: bool, value: BOOL,
-   help: "Masquerade all traffic to ClusterIPs"}
+   help: "Masquerade (SNAT) all traffic to ClusterIPs"}
 - {name: nodeport-addresses, field: nodePortAddresses, format: list, value: CIDRS,
-   help: "Ranges of this node's addresses on which node ports are served, or `primary`, `localhost` or `all`, separated by commas"}
+   help: "CIDRs of the node IPs that serve NodePorts, or `primary`, `localhost` or `all`, separated by commas"}
 - {name: ipvs-scheduler, field: ipvs.scheduler, format: text, value: NAME,
-   help: "Scheduler for Services without a scheduler of their own"}
+   help: "Load-balancing algorithm for Services that do not set a scheduler"}
 - {name: ipvs-exclude-cidrs, field: ipvs.excludeCIDRs, format: list, value: CIDRS,
-   help: "Ranges whose virtual servers are left alone, separated by commas"}
+   help: "CIDRs whose virtual servers are left alone, separated by commas"}
 - {name: ipvs-strict-arp, field: ipvs.strictARP, format: bool, value: BOOL,
-   help: "Announce no externalIPs; arp_ignore and arp_announce are always set"}
+   help: "Do not announce externalIPs; arp_ignore and arp_announce are always set"}
 - {name: ipvs-tcp-timeout, field: ipvs.tcpTimeout, format: text, value: TIME,
-   help: "IPVS timeout of idle TCP connections, like 15m0s; 0s follows conntrack"}
+   help: "IPVS timeout for idle TCP connections, like 15m0s; 0s follows conntrack"}
 - {name: ipvs-tcpfin-timeout, field: ipvs.tcpFinTimeout, format: text, value: TIME,
-   help: "IPVS timeout of TCP connections after a FIN"}
+   help: "IPVS timeout for TCP connections after a FIN"}
 - {name: ipvs-udp-timeout, field: ipvs.udpTimeout, format: text, value: TIME,
-   help: "IPVS timeout of UDP"}
+   help: "IPVS timeout for UDP"}
 - {name: conntrack-max-per-core, field: conntrack.maxPerCore, format: number, value: NUMBER,
-   help: "Limit of tracked connections for each core; 0 leaves it as it is"}
+   help: "Maximum conntrack entries per CPU core; 0 keeps the current limit"}
 - {name: conntrack-min, field: conntrack.min, format: number, value: NUMBER,
-   help: "Lowest limit of tracked connections, whatever the number of cores"}
+   help: "Minimum conntrack limit, regardless of the number of CPU cores"}
 - {name: conntrack-tcp-timeout-established, field: conntrack.tcpEstablishedTimeout, format: text, value: TIME,
-   help: "Conntrack timeout of established TCP connections; 0s keeps it"}
+   help: "Conntrack timeout for established TCP connections; 0s keeps the current value"}
 - {name: conntrack-tcp-timeout-close-wait, field: conntrack.tcpCloseWaitTimeout, format: text, value: TIME,
-   help: "Conntrack timeout of TCP connections in CLOSE_WAIT"}
+   help: "Conntrack timeout for TCP connections in CLOSE_WAIT"}
 - {name: conntrack-tcp-be-liberal, field: conntrack.tcpBeLiberal, format: bool, value: BOOL,
-   help: "Packets outside of the TCP window stay valid for conntrack"}
+   help: "Make conntrack accept packets outside the TCP window"}
 - {name: conntrack-udp-timeout, field: conntrack.udpTimeout, format: text, value: TIME,
-   help: "Conntrack timeout of UDP without an answer; 0s keeps it"}
+   help: "Conntrack timeout for unreplied UDP flows; 0s keeps the current value"}
 - {name: conntrack-udp-timeout-stream, field: conntrack.udpStreamTimeout, format: text, value: TIME,
-   help: "Conntrack timeout of UDP with answers"}
+   help: "Conntrack timeout for UDP flows with replies"}
 
 # Hidden from --help. Only proxy-mode has an effect; the others cause a warning where that matters.
 - {name: bind-address, field: bindAddress, format: text}

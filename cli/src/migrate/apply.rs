@@ -19,16 +19,17 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   Take over from MetalLB and kube-proxy, after `helm install`:
     ferrolb migrate apply
-  Give the cluster back to them, before `helm uninstall`:
+  Roll back, before `helm uninstall`:
     ferrolb migrate undo
-  Only print the changes, if a GitOps tool manages those two:
+  Only print the changes, if a GitOps tool manages MetalLB and kube-proxy:
     ferrolb migrate apply --print
 
-Both commands delete nothing. They try connections before and after a step, and
-take it back if those fail. After an interruption, run either of them.
+Neither command deletes anything. Both test connectivity before and after each
+step, and revert the step if the test fails. After an interruption, you can run
+either command.
 
-Exit codes: 0 done, 1 a step failed or you said no, 2 a mistake in the
-arguments, 3 a check found a fault.";
+Exit codes: 0 done, 1 a step failed or you declined, 2 invalid arguments, 3 a
+check found a fault.";
 
 /// How long to wait for an agent's answer. After that, `undo` goes on without the agent, and `apply` reports a fault.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(20);

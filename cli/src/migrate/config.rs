@@ -28,15 +28,15 @@ Examples:
   kubectl -n kube-system get configmap kubevip -o yaml > old.yaml
   kubectl get ciliumloadbalancerippools -o yaml > old.yaml
 
-Services keep their addresses, and BGP sessions go on. The output contains the
-passwords of peers.
+Services keep their IPs, and BGP sessions stay up. The output contains the BGP
+peers' passwords.
 
-Exit codes: 0 done, 1 PATH holds no such configuration or a pool is left out,
-2 a mistake in the arguments.";
+Exit codes: 0 done, 1 PATH has no such configuration or a pool was skipped,
+2 invalid arguments.";
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
-    /// File or folder with the ConfigMap or the pools, or - for standard input
+    /// File or directory with the ConfigMap or the pools, or - for standard input
     #[arg(value_name = "PATH")]
     path: PathBuf,
 }

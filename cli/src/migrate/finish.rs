@@ -27,11 +27,11 @@ Examples:
   Remove MetalLB and kube-proxy, after `ferrolb migrate apply`:
     ferrolb migrate finish --backup backup.json
 
-The pools, their namespace, the CRDs and kube-proxy's ConfigMap stay. To go
-back, run `kubectl apply -f backup.json`, and then `ferrolb migrate undo`.
+The pools, their namespace, the CRDs and kube-proxy's ConfigMap are kept. To
+roll back, run `kubectl apply -f backup.json` and then `ferrolb migrate undo`.
 
-Exit codes: 0 done, 1 it was refused, a step failed or you said no, 2 a mistake
-in the arguments.";
+Exit codes: 0 done, 1 the removal was refused, a step failed or you declined,
+2 invalid arguments.";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct FinishArgs {

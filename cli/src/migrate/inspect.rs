@@ -32,7 +32,7 @@ pub(crate) struct InspectArgs {
     /// Check whether the machine can run this proxy
     #[arg(long, value_enum)]
     proxy: Option<Proxy>,
-    /// Try connections to these
+    /// Addresses to test connectivity to
     targets: Vec<SocketAddr>,
 }
 

@@ -17,15 +17,15 @@ use crate::{api, survey};
 
 #[derive(Debug, Args)]
 pub(super) struct SessionArgs {
-    /// Kubeconfig of the cluster [default: $KUBECONFIG, or ~/.kube/config]
+    /// Path to the kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     kubeconfig: Option<Option<PathBuf>>,
 
-    /// Context in the kubeconfig [default: its current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
 
-    /// Headless Service that selects the pods of `ferrolb node`
+    /// Headless Service that selects the agent pods
     #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key)]
     pub(super) agents_service: ObjectKey,
 
@@ -33,11 +33,11 @@ pub(super) struct SessionArgs {
     #[arg(short, long)]
     pub(super) yes: bool,
 
-    /// Print the changes as kubectl commands, and make none
+    /// Print the changes as kubectl commands without applying them
     #[arg(long, conflicts_with = "yes")]
     pub(super) print: bool,
 
-    /// How long one step may take for a node
+    /// Timeout for each step on each node
     #[arg(long, value_name = "SECONDS", default_value = "180", value_parser = seconds)]
     pub(super) timeout: Duration,
 }

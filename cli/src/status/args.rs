@@ -8,22 +8,22 @@ use crate::output::Output;
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
-  The node on this machine:
+  Show the local agent:
     ferrolb status
     ferrolb status -n default -o wide
     ferrolb status --watch
-  A whole cluster, from anywhere (the kubeconfig as kubectl finds it):
+  Show a whole cluster, using kubectl's kubeconfig:
     ferrolb status --kubeconfig
     ferrolb status --context production
 
-If no node runs here and $KUBECONFIG is set, it shows the cluster.
+If no agent is running here and $KUBECONFIG is set, the cluster is shown.
 
-A cluster shows who announces what (ServiceL2Status objects) and the problems
-of all live agents and of the controller. A node also shows what is in its
-kernel and how it sees the other nodes.
+The cluster view lists the VIP owners (from ServiceL2Status objects) and the
+problems reported by the controller and all live agents. The node view also
+shows the kernel state and the other members' liveness.
 
-Exit codes: 0 the node or the API server answered, 1 it did not, 2 a mistake in
-the arguments, 3 with --exit-code: there are problems.";
+Exit codes: 0 the agent or API server responded, 1 no response, 2 invalid
+arguments, 3 problems were found (with --exit-code).";
 
 #[derive(Debug, Args)]
 #[command(after_help = STATUS_EXAMPLES)]
@@ -31,15 +31,15 @@ pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) target: Target,
 
-    /// Show only the Services of this namespace
+    /// Show only Services in this namespace
     #[arg(short, long, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
 
-    /// Show the Services of all namespaces, which is the default
+    /// Show Services in all namespaces, which is the default
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     pub(crate) all_namespaces: bool,
 
-    /// Show it again whenever it changes, until Ctrl-C
+    /// Print the status on every change, until Ctrl-C
     #[arg(short, long)]
     pub(crate) watch: bool,
 
@@ -48,7 +48,7 @@ pub(crate) struct StatusArgs {
     #[arg(long, conflicts_with = "watch")]
     pub(crate) exit_code: bool,
 
-    /// Print only how many connections still pass this node after a drain
+    /// Print only the number of connections through this node after a drain
     #[arg(long, conflicts_with_all = ["watch", "exit_code", "kubeconfig", "context", "control_plane"])]
     pub(crate) kept_connections: bool,
 
@@ -60,20 +60,19 @@ pub(crate) struct StatusArgs {
 /// Which node or cluster is asked.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
-    /// Unix socket of the node
+    /// The agent's Unix socket
     #[arg(long, value_name = "FILE", default_value = ferrolb_node::config::DEFAULT_SOCKET, default_value_if("control_plane", "true", ferrolb_node::control_plane::DEFAULT_SOCKET))]
     pub(crate) socket: PathBuf,
 
-    /// Ask `ferrolb control-plane` on this machine
+    /// Query `ferrolb control-plane` on this machine
     #[arg(long, conflicts_with_all = ["kubeconfig", "context"])]
     pub(crate) control_plane: bool,
 
-    /// Ask the API of a cluster instead [default FILE: $KUBECONFIG, or
-    /// ~/.kube/config]
+    /// Query a cluster instead of the local agent [default FILE: $KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", num_args = 0..=1, conflicts_with = "socket")]
     pub(crate) kubeconfig: Option<Option<PathBuf>>,
 
-    /// Context in the kubeconfig [default: its current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME", conflicts_with = "socket")]
     pub(crate) context: Option<String>,
 
@@ -81,8 +80,7 @@ pub(crate) struct Target {
     #[arg(long, value_name = "NAME", default_value = ferrolb_source::decode::METALLB_NAMESPACE)]
     pub(crate) pool_namespace: String,
 
-    /// The loadBalancerClass that ferrolb serves in that cluster [default:
-    /// Services without a class]
+    /// The loadBalancerClass that ferrolb serves [default: Services without a class]
     #[arg(long, value_name = "CLASS")]
     pub(crate) lb_class: Option<String>,
 }
