@@ -1,8 +1,8 @@
-# Alerts for the Prometheus operator. With a plain Prometheus, use what is under `spec` as a rule file.
-# Controllers answer at port 7949. Nodes answer at port 10249, like kube-proxy only on 127.0.0.1: start them with
-# --metrics-bind-address=[::]:10249 for a Prometheus elsewhere. Beside another proxy, they answer at port 7472 everywhere.
-# In the chart, podMonitor.enabled=true does that, and has the operator scrape both.
-# Without an API server there is no controller: leave out FerrolbNoController.
+# Alerts for the Prometheus Operator. With plain Prometheus, use the contents of `spec` as a rule file.
+# Controllers serve metrics on port 7949. Agents use 127.0.0.1:10249, like kube-proxy; for remote scraping, start them with
+# --metrics-bind-address=[::]:10249. Alongside another proxy, agents listen on port 7472 on all IPs.
+# The chart's podMonitor.enabled=true sets that flag and scrapes both components.
+# Standalone mode has no controller, so remove FerrolbNoController there.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

@@ -1,14 +1,14 @@
-# A web service on 192.0.2.10, port 80, with two backends. Replace the addresses by your own, and copy the file to /etc/ferrolb on each
-# machine. `ferrolb validate /etc/ferrolb` checks it, and `ferrolb status` shows what is served.
+# A web service on 192.0.2.10, port 80, with two backends. Replace the IPs with your own, and copy the file to /etc/ferrolb on each machine.
+# Check the file with `ferrolb validate /etc/ferrolb`, and the result with `ferrolb status`.
 
-# The addresses that Services may get. They must be unused addresses of your LAN.
+# The pool of VIPs for Services. These IPs must be unused on your LAN.
 apiVersion: metallb.io/v1beta1
 kind: IPAddressPool
 metadata: {name: lan, namespace: metallb-system}
 spec:
   addresses: [192.0.2.10-192.0.2.19]
 ---
-# Announces the addresses of all pools on the LAN.
+# Announces the VIPs of all pools on the LAN.
 apiVersion: metallb.io/v1beta1
 kind: L2Advertisement
 metadata: {name: lan, namespace: metallb-system}
@@ -20,7 +20,7 @@ spec:
   type: LoadBalancer
   ports: [{name: http, port: 80}]
 ---
-# The backends. The label names their Service, and the name of the port is that of the Service's port.
+# The backends. The label must match the Service's name, and the port name must match the Service's port.
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata:

@@ -1,2 +1,2 @@
-# The namespace of the pools and advertisements, which this chart creates if it is missing. Empty: none.
+# The namespace for pools and advertisements, which this chart creates if it is missing. If empty, no namespace is created.
 poolNamespace: metallb-system

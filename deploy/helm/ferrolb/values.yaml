@@ -1,5 +1,5 @@
-# Pools of free addresses of your LAN, which are announced on layer 2, for example {lan: [192.0.2.10-192.0.2.50, 2001:db8::/120]}. The
-# controller creates them once MetalLB does not run. Your own IPAddressPools work beside them.
+# Pools of unused LAN IPs to announce on layer 2, for example {lan: [192.0.2.10-192.0.2.50, 2001:db8::/120]}. The controller creates the
+# pools once MetalLB is not running. You can also define your own IPAddressPools.
 pools: {}
 
 # The datapath on nodes where ferrolb is the service proxy: ipvs, nftables, or auto for IPVS wherever the host supports it.
@@ -14,46 +14,45 @@ roles: {}
 # Empty: the URL that kubeadm has recorded in the cluster, which `helm template` cannot see.
 server: ""
 
-# Install the definitions of pools and advertisements, and the namespace of the pools. auto: those that the cluster lacks, if Helm can see
-# the cluster. Uninstalling keeps them.
+# Install the CRDs and the pool namespace. auto installs the missing ones, if Helm can query the cluster. They survive an uninstall.
 crds: auto
 
-# If ferrolb is the proxy, each node reads kube-proxy's settings from the ConfigMap kube-system/kube-proxy when it starts, if the cluster
-# has one. kube-proxy's flags in `node.args` override single settings.
+# If ferrolb is the proxy, each agent reads the ConfigMap kube-system/kube-proxy at startup, if it exists. kube-proxy's flags in `node.args`
+# override individual settings.
 inheritKubeProxyConfig: true
 
-# Instead, follow a copy of that ConfigMap in the namespace of this release. It also has the API server's address. Copy it first:
+# Watch a copy of kube-proxy's ConfigMap in the release namespace instead. The copy also provides the API server URL. Create it first:
 #   kubectl -n kube-system get configmap kube-proxy -o yaml | sed 's/namespace: kube-system/namespace: ferrolb-system/' | kubectl apply -f -
 kubeProxyConfig: false
 
-# Announce from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers too. kubeadm puts it on control-plane
-# nodes. auto: if Helm sees that all nodes have it, as on minikube, or that MetalLB ignores it.
+# Also announce VIPs from nodes labelled node.kubernetes.io/exclude-from-external-load-balancers, such as kubeadm's control-plane nodes.
+# auto enables this if Helm finds that all nodes have the label, as on minikube, or that MetalLB ignores it.
 ignoreExcludeLB: auto
 
-# Keep TCP connections when an address moves (docs/moves.md). With proxy: none, nothing else needs the capability NET_ADMIN, so false
-# withholds that too.
+# Keep TCP connections open when a VIP moves (docs/moves.md). With proxy: none, false also drops the NET_ADMIN capability.
 handBack: true
 
-# The forwarding method where neither a Service nor its pool names one: nat, or direct, which keeps the addresses of clients, and their
-# connections when a node crashes. Read the limits in docs/direct-forwarding.md first.
+# The forwarding method unless a Service or its pool sets one: nat or direct. Direct forwarding (direct server return, DSR) preserves the
+# client source IP, and connections survive a crash of the announcing node. Read the limits in docs/direct-forwarding.md first.
 forwarding: nat
 
-# The most ARP frames that ferrolb sends on an interface of a node in a second; 0 for no limit. Switches with dynamic ARP inspection shut
-# a port down above their own limit. Set 10 if that is 15, because the node's kernel sends ARP too.
+# Maximum ARP frames per second on each node interface; 0 means no limit. Switches with dynamic ARP inspection shut down ports that exceed
+# their limit. Set 10 if the switch allows 15, because the kernel also sends ARP.
 arpRateLimit: 0
 
-# For how many seconds a BGP router keeps a node's routes after its agent has stopped. That must cover an upgrade, with the pull of the
-# image. A node that is switched off without a warning loses its share of the connections for as long. 0: the agent's default of 15.
+# Seconds for which a BGP router keeps a node's routes after the agent stops. Allow enough time for an upgrade, including the image pull. If
+# a node loses power, its share of connections fails for this long. 0 uses the agent's default of 15.
 bgpRestartTime: 0
 
-# Serve only Services with this spec.loadBalancerClass, for example beside another load balancer. Empty: only those without a class.
+# Serve only Services with this spec.loadBalancerClass, for example alongside another load balancer. If empty, serve only Services without a
+# class.
 loadBalancerClass: ""
 
-# The namespace of the pools and advertisements. Empty: metallb-system.
+# The namespace for pools and advertisements. Defaults to metallb-system.
 poolNamespace: ""
 
 podWeights:
-  # Follow the annotation ferrolb.io/weight of Pods. The nodes may then read all Pods.
+  # Apply the Pod annotation ferrolb.io/weight. This grants the agents read access to all Pods.
   enabled: false
   # Watch only the Pods with these labels, for example app=web.
   selector: ""
@@ -62,59 +61,60 @@ image:
   repository: ferrolb
   # The default is the chart's appVersion.
   tag: ""
-  # Always, IfNotPresent or Never. Without one, Kubernetes chooses.
+  # Always, IfNotPresent or Never. If empty, the Kubernetes default applies.
   pullPolicy: ""
 
 # As in a PodSpec, for example [{name: registry}].
 imagePullSecrets: []
 
-# error, warn, info, debug or trace, also for single parts: info,ferrolb_speaker=debug. Empty: info.
+# error, warn, info (the default), debug or trace. Levels can be set per module: info,ferrolb_speaker=debug.
 logLevel: ""
 
 podMonitor:
-  # Have the Prometheus operator scrape controllers and nodes. The nodes then show their metrics on all their addresses.
+  # Create Prometheus Operator PodMonitors for the controllers and agents. The agents then expose metrics on all node IPs.
   enabled: false
   # The labels by which your Prometheus selects PodMonitors, for example {release: prometheus}.
   labels: {}
-  # For example 30s. Empty: that of your Prometheus.
+  # The scrape interval, for example 30s. Defaults to your Prometheus setting.
   interval: ""
 
 controller:
-  # One of them writes. The others wait in case it ends.
+  # One replica is the leader, and the others are on standby.
   replicas: 2
-  # Serve the page of `ferrolb ui`, for `kubectl port-forward`. The controllers may then list all events and Leases.
+  # Serve the web UI for `kubectl port-forward`. This grants the controllers RBAC permission to list all events and Leases.
   ui: false
-  # Further arguments; `ferrolb controller --help` lists them. They take precedence over those of the chart.
+  # Extra arguments, which override the chart's. See `ferrolb controller --help`.
   args: []
-  # Further variables, as in a Container.
+  # Extra environment variables, as in a Container.
   env: []
-  # Merged into the chart's: requests of 10m and 32Mi, Linux nodes, and a preference for different nodes.
+  # Merged with the defaults: requests of 10m CPU and 32Mi, Linux nodes, and preferred anti-affinity between replicas.
   resources: {}
   nodeSelector: {}
   affinity: {}
-  # Added to the chart's, which let a controller start in a cluster where no Service works yet.
+  # Added to the default tolerations, which let a controller start before any Service works.
   tolerations: []
-  # Empty: system-cluster-critical.
+  # Defaults to system-cluster-critical.
   priorityClassName: ""
   podAnnotations: {}
-  # Any other fields of Kubernetes' PodSpec and Container. They are merged into those of the chart; a list replaces the chart's.
+  # Other PodSpec and Container fields. Maps are merged with the defaults, and lists replace them.
   pod: {}
   container: {}
 
 node:
-  # Further arguments; `ferrolb node --help` lists them. They take precedence over those of the chart.
+  # Extra arguments, which override the chart's. See `ferrolb node --help`.
   args: []
-  # Further variables, as in a Container.
+  # Extra environment variables, as in a Container.
   env: []
-  # Merged into the chart's: requests of 50m and 64Mi, and Linux nodes. If ferrolb is the proxy, no Service works on a node without an agent.
+  # Merged with the defaults: requests of 50m CPU and 64Mi, and Linux nodes. If ferrolb is the proxy, Services work only on nodes that run
+  # an agent.
   resources: {}
   nodeSelector: {}
   affinity: {}
-  # Empty: all taints are tolerated. A list replaces that, and a node with another taint then has no proxy.
+  # By default, agents tolerate all taints. If you set a list, nodes with other taints have no proxy.
   tolerations: []
-  # Empty: system-node-critical.
+  # Defaults to system-node-critical.
   priorityClassName: ""
   podAnnotations: {}
-  # As above.
+  # Other PodSpec and Container fields, merged as for the controller.
   pod: {}
   container: {}

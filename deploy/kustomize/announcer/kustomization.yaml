@@ -1,4 +1,4 @@
-# Announces beside another service proxy (kube-proxy, Cilium), which stays and serves the traffic.
+# Announces VIPs while another service proxy, such as kube-proxy or Cilium, forwards the traffic.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

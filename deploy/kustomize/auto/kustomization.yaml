@@ -1,4 +1,4 @@
-# The workloads with IPVS on the nodes whose kernels can load it, and nftables on the others.
+# Uses IPVS on nodes that support it, and nftables on the others (docs/datapaths.md).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

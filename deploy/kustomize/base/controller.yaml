@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/name: ferrolb
     app.kubernetes.io/component: controller
 spec:
-  # One of them holds a Lease and writes. The other one takes over if that one ends.
+  # The replicas elect a leader through a Lease. The standby takes over if the leader stops.
   replicas: 2
   selector:
     matchLabels: *labels
@@ -25,9 +25,8 @@ spec:
               topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: *labels
-      # If ferrolb is the service proxy, no ClusterIP works before the nodes have their key, and so perhaps no pod network
-      # either. The controller creates this key, so it must need neither: it uses the host's network, and the ConfigMap
-      # `ferrolb` gives the API server's own address.
+      # If ferrolb is the service proxy, ClusterIPs and possibly the pod network work only once the agents have their key. The controller
+      # creates that key, so it uses the host network and can connect to the API server directly.
       hostNetwork: true
       dnsPolicy: Default
       nodeSelector:
@@ -36,7 +35,7 @@ spec:
       - key: node-role.kubernetes.io/control-plane
         operator: Exists
         effect: NoSchedule
-      # A node becomes ready only when its pod network is; see above.
+      # A node is NotReady until its pod network works, which may depend on this controller.
       - key: node.kubernetes.io/not-ready
         operator: Exists
         effect: NoSchedule
@@ -61,12 +60,11 @@ spec:
         - --metrics-bind-address=[::]:7949
         - --log-json
         - --log-levels=/etc/ferrolb/log/levels
-        # Not at port 7949, where another controller on the same node may answer.
+        # Probe through a socket, because another controller on the same node may own port 7949.
         livenessProbe:
           exec:
             command: [/ferrolb, controller, --probe=live]
-          # On a node that is short of CPU, the probe takes long to start, and a restart would not help. A controller that hangs
-          # loses its Lease within seconds.
+          # Under CPU pressure the probe starts slowly, and a restart would not help. A hung controller loses its Lease within seconds.
           periodSeconds: 60
           timeoutSeconds: 60
         readinessProbe:
@@ -111,7 +109,7 @@ spec:
         - name: log
           mountPath: /etc/ferrolb/log
       volumes:
-      # `kubectl create configmap ferrolb-log --from-literal=levels=debug` changes the levels of the log without a restart.
+      # `kubectl create configmap ferrolb-log --from-literal=levels=debug` changes the log levels without a restart.
       - name: log
         configMap:
           name: ferrolb-log

@@ -1,4 +1,4 @@
-# A node that replaces kube-proxy inherits its settings from kubeadm's ConfigMap, if the cluster has one.
+# An agent that replaces kube-proxy inherits the settings in kubeadm's ConfigMap, if the cluster has one.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

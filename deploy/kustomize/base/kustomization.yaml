@@ -1,4 +1,4 @@
-# The workloads and their rights. The definitions and the namespace of the pools are in ../crds: apply those first.
+# The workloads and their RBAC permissions. Apply ../crds first, for the CRDs and the pool namespace.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -4,7 +4,7 @@ metadata:
   name: ferrolb-system
   labels:
     app.kubernetes.io/name: ferrolb
-    # The nodes change the kernel of their machine.
+    # The agents configure the host's kernel.
     pod-security.kubernetes.io/enforce: privileged
     pod-security.kubernetes.io/audit: privileged
     pod-security.kubernetes.io/warn: privileged

@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/name: ferrolb
     app.kubernetes.io/component: node
 spec:
-  # A roll-out continues with the next node once a node has been ready for this long. A node that cannot start stops it.
+  # A rollout proceeds once the new agent has been ready for this long. An agent that cannot start halts the rollout.
   minReadySeconds: 5
   selector:
     matchLabels: *labels
@@ -33,7 +33,7 @@ spec:
         - node
         - --state=/var/lib/ferrolb
         - --key-file=/etc/ferrolb/members/key
-        # As the proxy, the agent answers at kube-proxy's port too.
+        # When it is the proxy, the agent also listens on kube-proxy's health port.
         - --healthz-bind-address=[::]:7948
         - --log-json
         - --log-levels=/etc/ferrolb/log/levels
@@ -60,7 +60,7 @@ spec:
               name: ferrolb-api-servers
               key: endpoints
               optional: true
-        # Variables and not arguments, so that the image of an earlier version still starts with these manifests.
+        # These are environment variables because an older image would reject unknown arguments.
         - name: FERROLB_INHERIT_KUBE_PROXY_CONFIG
           value: "true"
         - name: FERROLB_COEXIST
@@ -78,8 +78,8 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
-            # IPVS, nftables, addresses and sysctls; ARP. The kernel loads its modules itself on demand. Add SYS_NICE to give the speaker
-            # real-time priority on busy machines.
+            # NET_ADMIN is for IPVS, nftables, IPs and sysctls, and NET_RAW is for ARP. The kernel loads modules on demand. Add SYS_NICE to
+            # give the speaker real-time priority on busy nodes.
             add: [NET_ADMIN, NET_RAW]
         volumeMounts:
         - name: log
@@ -94,12 +94,12 @@ spec:
           mountPath: /etc/ferrolb/members
           readOnly: true
       volumes:
-      # `kubectl create configmap ferrolb-log --from-literal=levels=debug` changes the levels of the log without a restart.
+      # `kubectl create configmap ferrolb-log --from-literal=levels=debug` changes the log levels without a restart.
       - name: log
         configMap:
           name: ferrolb-log
           optional: true
-      # What must outlive the pod.
+      # State that must survive a pod restart.
       - name: state
         hostPath:
           path: /var/lib/ferrolb
@@ -113,14 +113,14 @@ spec:
         hostPath:
           path: /proc/sys/net
           type: Directory
-      # The controller creates it; the pod waits until it exists.
+      # The pod waits until the controller has created this Secret.
       - name: members
         secret:
           secretName: ferrolb-members
           # 0400.
           defaultMode: 256
 ---
-# Its EndpointSlices name the nodes on which an agent runs or is meant to run: the members.
+# This Service's EndpointSlices define the members: the nodes that run, or should run, an agent.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# The permissions of the daemons: what they watch, and the few things that they write. A test compares them with what they request.
+# RBAC permissions for the controller and the agents. A test compares these rules with the actual API requests.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -19,7 +19,7 @@ rules:
 - apiGroups: [""]
   resources: [services]
   verbs: [list, watch]
-# No Service gets an address of a node or of its pods. Pools select namespaces by their labels.
+# Node IPs and pod CIDRs are excluded from allocation. Pools select namespaces by label.
 - apiGroups: [""]
   resources: [nodes, namespaces]
   verbs: [list, watch]
@@ -29,11 +29,11 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [list, watch]
-# Objects in the wrong namespace have no effect, and the controller says so.
+# The controller reports objects that have no effect because they are in the wrong namespace.
 - apiGroups: [metallb.io]
   resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements]
   verbs: [list]
-# Addresses and their annotation are one patch of the status; the rest of a Service cannot be changed with this.
+# One status patch sets the load-balancer IPs and their annotation. This rule cannot change a Service's spec.
 - apiGroups: [""]
   resources: [services/status]
   verbs: [patch]
@@ -63,16 +63,16 @@ rules:
 - apiGroups: [metallb.io]
   resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements, bfdprofiles, communities]
   verbs: [list, watch]
-# How many addresses are assigned and available.
+# A pool's status counts its assigned and available IPs.
 - apiGroups: [metallb.io]
   resources: [ipaddresspools/status]
   verbs: [patch]
-# Which addresses a controller can have given, so that a start believes no other.
+# Records which IPs a controller may have assigned, so that no other IPs are trusted at startup.
 - apiGroups: [metallb.io]
   resources: [configurationstates]
   resourceNames: [controller]
   verbs: [get]
-# Whether the pools are valid.
+# The controller reports whether the pools are valid.
 - apiGroups: [metallb.io]
   resources: [configurationstates]
   verbs: [create]
@@ -98,7 +98,7 @@ subjects:
   name: controller
   namespace: ferrolb-system
 ---
-# The key that the nodes share: created if it does not exist, never changed. RBAC cannot limit `create` to a name.
+# The controller creates the agents' shared key if it is missing, and never changes it. RBAC cannot limit `create` to a name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -108,16 +108,16 @@ rules:
 - apiGroups: [""]
   resources: [secrets]
   verbs: [create]
-# It creates the same key again if somebody deletes it, so it must be able to read it.
+# The controller reads the key so that it can restore a deleted Secret.
 - apiGroups: [""]
   resources: [secrets]
   resourceNames: [ferrolb-members]
   verbs: [get]
-# The Leases of the nodes name the addresses that belong to hosts on the network.
+# The agents' Leases list IPs that other hosts on the network use.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [list, create]
-# Of several controllers, the one that holds this Lease writes. With --lb-class CLASS its name is ferrolb-controller-CLASS.
+# The leader election Lease. With --lb-class CLASS, its name is ferrolb-controller-CLASS.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   resourceNames: [ferrolb-controller]
@@ -187,16 +187,16 @@ rules:
 - apiGroups: [metallb.io]
   resources: [ipaddresspools, l2advertisements, bgppeers, bgpadvertisements, bfdprofiles, communities]
   verbs: [list, watch]
-# Which addresses a controller can have given, so that a start believes no other.
+# Agents read which IPs a controller may have assigned, and trust no other IPs at startup.
 - apiGroups: [metallb.io]
   resources: [configurationstates]
   resourceNames: [controller]
   verbs: [get]
-# The passwords of BGP peers. RBAC cannot limit this to the Secrets that peers name.
+# BGP peer passwords. RBAC cannot limit this rule to the Secrets that peers reference.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [list, watch]
-# Who announces what. On layer 2, the announcer replaces its predecessor's object.
+# Agents publish the VIPs that they announce. On layer 2, a new owner replaces the previous owner's object.
 - apiGroups: [metallb.io]
   resources: [servicel2statuses, servicebgpstatuses]
   verbs: [list, create, delete]
@@ -222,7 +222,7 @@ subjects:
   name: node
   namespace: ferrolb-system
 ---
-# Read-only access for users: what `ferrolb status --kubeconfig` needs. It is bound to nobody.
+# Read-only access for users of `ferrolb status --kubeconfig`. The role has no binding by default.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -250,12 +250,12 @@ rules:
 - apiGroups: [""]
   resources: [events]
   verbs: [list]
-# When the agent of each node was last heard.
+# The Leases hold each agent's last heartbeat.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [list]
 ---
-# Each node renews a Lease, which `ferrolb status --kubeconfig` shows.
+# Each agent renews a Lease, which `ferrolb status --kubeconfig` shows.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,5 +1,4 @@
-# The definitions and the namespace of the users' pools. They are separate from the workloads, because deleting
-# a definition or this namespace deletes the pools with it.
+# The CRDs and the pool namespace. They are separate from the workloads, because deleting either also deletes the pools.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
-# The installation with the cluster's KubeProxyConfiguration: scheduler, strictARP, timeouts, clusterCIDR, and the way to the API server
-# that its clientConnection names. The ConfigMap `kube-proxy` is kubeadm's, copied into this namespace:
+# Uses the cluster's KubeProxyConfiguration: scheduler, strictARP, timeouts, clusterCIDR and the kubeconfig in clientConnection.
+# First copy kubeadm's ConfigMap `kube-proxy` into this namespace:
 #
 #   kubectl -n kube-system get configmap kube-proxy -o yaml | sed 's/namespace: kube-system/namespace: ferrolb-system/' | kubectl apply -f -
 apiVersion: kustomize.config.k8s.io/v1beta1
@@ -26,7 +26,7 @@ patches:
         name: kube-proxy
         configMap:
           name: kube-proxy
-# The API server's own address for the controller too: no ClusterIP works before a node has the Secret that the controller makes.
+# The controller also needs the direct API server URL: ClusterIPs work only after it has created the agents' Secret.
 - target:
     kind: Deployment
     name: ferrolb-controller

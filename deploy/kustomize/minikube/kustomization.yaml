@@ -1,4 +1,4 @@
-# For minikube: its kube-proxy stays, and one machine needs one controller. kubeadm excludes that machine from load balancers.
+# For minikube: keeps kube-proxy, runs one controller, and ignores the kubeadm label that excludes the node from load balancers.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
-# Follows the annotation ferrolb.io/weight of Pods. The nodes may then read all Pods.
-# To use the cluster's KubeProxyConfiguration too, write ../kube-proxy-config instead of ../base.
+# Applies the Pod annotation ferrolb.io/weight, and grants the agents read access to all Pods.
+# To use the cluster's KubeProxyConfiguration too, replace ../base with ../kube-proxy-config.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
-# The controllers serve the page of `ferrolb ui`. They may then read all that `ferrolb status` shows.
-# Beside another proxy, write ../announcer instead of ../base.
+# Serves the web UI from the controllers, and grants them read access to everything that `ferrolb status` shows.
+# To run alongside another proxy, replace ../base with ../announcer.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-# An agent is not the proxy of a node on which kube-proxy is meant to run.
+# An agent does not become the proxy on a node that kube-proxy's DaemonSet selects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -24,7 +24,7 @@ subjects:
   name: node
   namespace: ferrolb-system
 ---
-# It announces nothing while MetalLB's speakers do.
+# Agents check whether MetalLB's speakers are running before they announce VIPs.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -49,7 +49,7 @@ subjects:
   name: node
   namespace: ferrolb-system
 ---
-# The controller waits while MetalLB's runs. Then it writes the pools in FERROLB_POOLS.
+# The controller waits for MetalLB's controller to stop, and then creates the pools in FERROLB_POOLS.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,4 +1,4 @@
-{{/* What the cluster can tell in place of a value. Under `helm template`, `lookup` finds nothing. */}}
+{{/* Defaults detected from the cluster. With `helm template`, `lookup` returns nothing. */}}
 
 {{/*
 The API server's direct URL, as kubeadm has recorded it. With that URL, an agent can start before any service proxy works, and then becomes

@@ -1,5 +1,5 @@
 {{/*
-A workload of the kustomize base with the values of this chart.
+Applies the chart's values to a workload from the kustomize base.
   object: the Deployment or DaemonSet; changed in place
   values: .Values.controller or .Values.node
   root: the chart's own scope
@@ -39,7 +39,7 @@ A workload of the kustomize base with the values of this chart.
 {{- end }}
 {{- $_ := set $container "args" (concat $container.args (.values.args | default list)) }}
 {{- with .root.Values.imagePullSecrets }}{{ $_ := set $pod "imagePullSecrets" . }}{{ end }}
-{{- /* A pod reads the address only when it starts, so another address must make another template. */}}
+{{- /* Pods read the API server URL only at startup, so a new URL must trigger a rollout. */}}
 {{- $annotations := deepCopy (.values.podAnnotations | default dict) }}
 {{- with include "ferrolb.server" .root }}{{ $_ := set $annotations "ferrolb.io/server" . }}{{ end }}
 {{- with $annotations }}{{ $_ := set $.object.spec.template.metadata "annotations" . }}{{ end }}
@@ -48,7 +48,7 @@ A workload of the kustomize base with the values of this chart.
 {{- if $value }}{{ $_ := mergeOverwrite $pod (dict $field $value) }}{{ end }}
 {{- end }}
 {{- $_ := mergeOverwrite $container (.values.container | default dict) }}
-{{- /* A probe has one handler. That of the values wins, and what it leaves out is as for the controller's port. */}}
+{{- /* A probe allows one handler. An httpGet from the values wins, and defaults to the controller's path and port. */}}
 {{- range $name, $path := dict "livenessProbe" "/healthz" "readinessProbe" "/readyz" }}
 {{- $probe := get $container $name | default dict }}
 {{- if and $probe.exec $probe.httpGet }}
@@ -58,7 +58,7 @@ A workload of the kustomize base with the values of this chart.
 {{- $_ := mergeOverwrite $pod (.values.pod | default dict) }}
 {{- end }}
 
-{{/* Not empty unless it is turned off. `helm upgrade --reuse-values` leaves out the defaults of values that are new. */}}
+{{/* Not empty unless inheritKubeProxyConfig is false. `helm upgrade --reuse-values` omits the defaults of new values. */}}
 {{- define "ferrolb.inherits" -}}
 {{- if ne (toString .Values.inheritKubeProxyConfig) "false" }}true{{ end }}
 {{- end }}

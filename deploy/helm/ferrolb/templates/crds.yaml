@@ -1,10 +1,10 @@
 {{- /*
-The definitions and the namespace of the pools, as far as the cluster lacks them. They are not in a folder crds/, from which Helm 4 would
-apply them over MetalLB's. Deleting them would delete the pools, so Helm and Argo CD keep them.
+Installs the CRDs and the pool namespace if they are missing. Helm 4 would apply a crds/ directory over MetalLB's CRDs, so this is a
+template. Helm and Argo CD keep these objects, because deleting them would delete the pools.
 */}}
 {{- $namespace := include "ferrolb.poolNamespace" . }}
 {{- $hasLookup := lookup "v1" "Namespace" "" "kube-system" }}
-{{- /* Argo CD has no `lookup`, but names the kinds of the cluster. */}}
+{{- /* Argo CD does not support `lookup`, but provides the cluster's API kinds. */}}
 {{- $kinds := .Capabilities.APIVersions }}
 {{- $objects := list }}
 {{- if ne $namespace .Release.Namespace }}

@@ -42,7 +42,7 @@
 {{- if $.Values.podWeights.enabled }}
 {{- $_ := set $container "args" (append $container.args (printf "--pod-weights=%s" $.Values.podWeights.selector)) }}
 {{- end }}
-{{- /* The kubelet asks at the port that the arguments name last. */}}
+{{- /* The readiness probe uses the port of the last --healthz-bind-address. */}}
 {{- range regexFindAll "--healthz-bind-address[= ][^ ]*:[1-9][0-9]*" (join " " $.Values.node.args) -1 }}
 {{- $_ := set $container.readinessProbe.httpGet "port" (splitList ":" . | last | int) }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- /* The daemons look for MetalLB only in the namespace of the pools, and would fight a load balancer that they do not see. */}}
+{{- /* ferrolb detects MetalLB only in the pool namespace, and would conflict with an installation elsewhere. */}}
 {{- if and .Release.IsInstall (not .Values.loadBalancerClass) (not .Values.poolNamespace) }}
 {{- range (lookup "apps/v1" "DaemonSet" "" "").items }}
 {{- $containers := toJson .spec.template.spec.containers }}

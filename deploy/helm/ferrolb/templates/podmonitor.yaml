@@ -1,6 +1,6 @@
 {{- /*
-The pods declare no ports: in the host's network these would be host ports, and a new controller could not start beside an old one.
-So each monitor makes the address from the pod's IP and the port in its arguments.
+The pods declare no ports: with hostNetwork they would be host ports, and a new controller could not start alongside an old one. Each
+PodMonitor therefore builds its target from the pod IP and the port in the pod's arguments.
 */}}
 {{- if (.Values.podMonitor).enabled }}
 {{- range $component, $port := dict "controller" "7949" "node" (eq .Values.proxy "none" | ternary "7472" "10249") }}
