@@ -28,7 +28,7 @@ endif
 help: ## List the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
 
-setup: ## Install what building, the demo and the tests of CI need
+setup: ## Install the dependencies for the build, the demo and the CI tests
 	@hack/setup vm cluster
 
 build: ## Build target/release/ferrolb (the default)
@@ -39,7 +39,7 @@ build: ## Build target/release/ferrolb (the default)
 binary:
 	@hack/binary
 
-audited: ## Build the release program with the list of its dependencies in it
+audited: ## Build the release binary with an embedded dependency list
 	@hack/setup image
 	@hack/binary
 
@@ -64,7 +64,7 @@ image: binaries ## Write target/ferrolb-image.tar, for `docker load` and others;
 licences: ## Check the licences of all dependencies (deny.toml)
 	@hack/tool cargo-deny --locked check licenses sources
 
-advisories: ## Look the dependencies up in RustSec's advisories; needs access to GitHub
+advisories: ## Check the dependencies against RustSec advisories; needs access to GitHub
 	@hack/tool cargo-deny --locked check advisories
 
 # Before 1.0 a new minor version may break anything, so the release type is fixed: additions and deprecations pass, and breaks fail.
@@ -75,24 +75,24 @@ semver: ## Check that Rust programs written against an earlier commit still comp
 	@CARGO_BUILD_BUILD_DIR=$(target)/semver-checks/build hack/tool cargo-semver-checks semver-checks --baseline-rev $(BASELINE) --release-type minor --default-features \
 	  $(addprefix --package ferrolb-,api host source controller speaker proxy node)
 
-site: ## Build the documents as a site in target/site
+site: ## Build the documentation site in target/site
 	@hack/chart --check
 	@hack/tool mdbook build docs
 
-chart: ## Write the manual's measured tables and draw its chart from the benchmarks' results
+chart: ## Generate the manual's tables and chart from the benchmark results
 	@hack/chart
 
 release: licences binaries ## Write the image, packages, manifests, charts and checksums of a release to target/dist; IMAGE=... ARCH=...
 	@hack/setup cluster packages $(processors)
 	@hack/release $(IMAGE) $(processors)
 
-test: ## Format, lints, unit tests, and traffic in namespaces; it ends with a summary
+test: ## Run the format check, lints, unit tests and namespace traffic tests, and print a summary; it ends with a summary
 	@hack/test quick
 
-test-more: ## What CI runs after `make test`: IPVS in a VM, and the tests with a control plane
+test-more: ## Run the rest of CI: IPVS in a VM, and the tests with a control plane
 	@hack/test more
 
-test-all: ## Both, and the other parts in CONTRIBUTING.md; it takes hours
+test-all: ## Run test, test-more and the other suites in CONTRIBUTING.md; it takes hours
 	@hack/test all
 
 # The parts of these three follow. Every test is compiled in this one way: another choice of packages means other features, and
@@ -102,29 +102,29 @@ cargo-test := cargo test --workspace
 programs = $(cargo-test) --no-run --quiet --message-format=json-render-diagnostics $(addprefix --test ,$(1))
 
 # Setting up needs no Rust, so it runs beside the compiler. Without root, a test whose tool is missing says that it did not run.
-lab: ## Build the tests and the program that they run
+lab: ## Build the tests and the binary under test
 	@hack/setup build
 	@{ hack/setup test || [ $$(id -u) != 0 ]; } & built=0; $(cargo-test) --no-run --quiet || built=$$?; wait $$! && exit $$built
 
 plane: lab
 	@hack/setup cluster
 
-vm: lab ## Build the tests and the kernel of the VM
+vm: lab ## Build the tests and the VM kernel
 	@hack/setup vm
 
-fmt-check: ## Check the format
+fmt-check: ## Check the formatting
 	@cargo fmt --all --check
 
 # With a folder of its own, it does not keep cargo from starting tests.
-lint: ## Clippy, its warnings as errors
+lint: ## Run Clippy with warnings as errors
 	@nice cargo clippy --target-dir $(target)/clippy --workspace --all-targets --quiet -- -D warnings
 
-docs: ## API documentation, its warnings as errors
+docs: ## Build the API documentation with warnings as errors
 	@RUSTDOCFLAGS="-D warnings" cargo doc --target-dir $(target)/clippy --workspace --no-deps --document-private-items --quiet
 
 # The crates' own test programs. One reads forty megabytes of hostile YAML, so it is a long variant.
 crate-tests := $(filter-out $(if $(FERROLB_LONG),,memory),$(basename $(notdir $(filter-out tests/%,$(patsubst %/main.rs,%,$(wildcard */tests/*.rs */tests/*/main.rs))))))
-unit: ## Unit and property tests, and the inputs of the fuzz corpora
+unit: ## Run the unit and property tests, and replay the fuzz corpora
 	@$(cargo-test) --no-fail-fast --lib --bin ferrolb $(addprefix --test ,$(crate-tests) documents)
 	@$(cargo-test) --test no_harm tests::
 
@@ -134,38 +134,38 @@ ipvs-tier: export RUST_TEST_THREADS ?= 3
 # The programs of Kubernetes live for seconds here, and would spend much of that collecting garbage.
 cluster-tier cluster-manual cluster-nftables cluster-ipvs oldest: export GOGC ?= 400
 
-lab-tier: lab ## Agents that only announce, in namespaces
+lab-tier: lab ## Test announce-only agents in network namespaces
 	@$(call programs,lab_selftest lab) | FERROLB_PROXY=nftables hack/as-root $(lab) tests --no-plane --tier lab
 
 # These modules need more of a kernel than nftables. ipvs-tier runs them: the first two with both datapaths, and the others are about ARP.
 in-ipvs-tier := switch:: sctp:: bond:: vlan::
 
-nftables-tier: lab ## Real traffic through the nftables datapath
+nftables-tier: lab ## Test the nftables datapath with real traffic
 	@$(call programs,kernel) | FERROLB_PROXY=nftables hack/as-root $(lab) tests --no-plane $(addprefix --skip ,ipvs_only $(in-ipvs-tier))
 
-ipvs-tier: vm ## Real traffic through IPVS: here, or in a VM
+ipvs-tier: vm ## Test the IPVS datapath with real traffic, on this host or in a VM
 	@$(call programs,kernel kernel_ops) | FERROLB_PROXY=ipvs $(lab) tests --no-plane --skip nftables_only
 
-cluster-tier: plane ## The controller, the installation and agents that only announce, with a real control plane; needs root
+cluster-tier: plane ## Test the controller, the installation and announce-only agents with a real control plane; needs root
 	@$(cargo-test) --test cluster -- --skip manual::
 
 # Two real kubelets and their pods starve beside three more control planes.
-cluster-manual: plane ## The commands of the documents, with real kubelets; needs root
+cluster-manual: plane ## Test the documented commands with real kubelets; needs root
 	@$(cargo-test) --test cluster manual::
 
-cluster-nftables: plane ## Real traffic through nftables, with a real control plane
+cluster-nftables: plane ## Test nftables traffic with a real control plane
 	@$(call programs,cluster_ipvs) | FERROLB_PROXY=nftables $(lab) tests --skip ipvs_only
 
-cluster-ipvs: plane vm ## Real traffic through IPVS, with a real control plane
+cluster-ipvs: plane vm ## Test IPVS traffic with a real control plane
 	@$(call programs,cluster_ipvs) | FERROLB_PROXY=ipvs $(lab) tests --skip nftables_only
 
 differential-nftables: plane ## Compare nftables with the real kube-proxy under random changes; FERROLB_CHANGES=30 FERROLB_SEED=1
 	@$(call programs,differential) | FERROLB_PROXY=nftables $(lab) tests --timeout 14400
 
-differential-ipvs: plane vm ## The same with IPVS
+differential-ipvs: plane vm ## Compare IPVS with the real kube-proxy under random changes
 	@$(call programs,differential) | FERROLB_PROXY=ipvs $(lab) tests --timeout 14400
 
-differential: ## Both with 2,000 changes and a new seed
+differential: ## Compare both datapaths with kube-proxy, using 2,000 changes and a new seed
 	@FERROLB_CHANGES=2000 FERROLB_SEED=$$RANDOM RUST_TEST_NOCAPTURE=1 $(MAKE) --no-print-directory --keep-going differential-nftables differential-ipvs
 
 # A random range of $(1) seeds. Consecutive seeds cover the cluster sizes, forwarding modes, L2 and BGP evenly.
@@ -174,14 +174,14 @@ new-seeds = $(shell first=$$((RANDOM * 32768 + RANDOM)); echo $$first-$$((first 
 run-chaos = $(call programs,chaos) | FERROLB_PROXY=$(1) FERROLB_SEEDS=$(or $(FERROLB_SEEDS),$(call new-seeds,$(2))) \
   FERROLB_BIN=$(abspath $(or $(chosen-program),$(release))) FERROLB_NEEDS=strict RUST_TEST_NOCAPTURE=1 $(lab) tests --no-plane --timeout 86400 clients_are_served
 
-chaos: lab $(if $(filter nftables,$(PROXY)),,vm) $(if $(chosen-program),,binary) ## Random overlapping faults, judged by what clients see; PROXY=nftables FERROLB_SEEDS=1-20,35 FERROLB_JOBS=6
+chaos: lab $(if $(filter nftables,$(PROXY)),,vm) $(if $(chosen-program),,binary) ## Inject random overlapping faults and check the effect on clients; PROXY=nftables FERROLB_SEEDS=1-20,35 FERROLB_JOBS=6
 	@code=0; \
 	  [ "$(PROXY)" = ipvs ] || $(call run-chaos,nftables,40) || code=$$?; \
 	  [ "$(PROXY)" = nftables ] || $(call run-chaos,ipvs,5) || code=$$?; \
 	  exit $$code
 
 # It runs the unoptimised program beside other tests, so all its times are doubled.
-chaos-short: lab ## The beginning of one seed of that, and the tests of its oracle
+chaos-short: lab ## Run the start of one chaos seed, and test the chaos oracle
 	@$(call programs,chaos) | FERROLB_PROXY=nftables FERROLB_SLOW=2 FERROLB_SEEDS=192 FERROLB_ROUNDS=1 $(lab) tests --no-plane
 
 # Runs the comparison with datapath $(1), with $(2) new seeds unless FERROLB_SEEDS is set.
@@ -202,31 +202,31 @@ tiers: unit lab-tier nftables-tier cluster-tier cluster-manual cluster-nftables 
 # These test what is shipped, or measure it.
 image-test packages-test long e2e oldest-kernel migration bench bench-%: export FERROLB_BIN = $(release)
 
-image-test: plane audited ## The image of the release program, under a real kubelet; needs root
+image-test: plane audited ## Test the release image with a real kubelet; needs root
 	@$(cargo-test) --test shipped --test cluster -- image:: containers::
 
 packages-test: lab audited ## Install and remove the deb and the rpm; needs root
 	@hack/setup packages
 	@$(cargo-test) --test shipped packages::
 
-page-test: lab ## The page of `ferrolb ui` in Chromium; needs root
+page-test: lab ## Test the web UI in Chromium; needs root
 	@hack/setup page
 	@$(cargo-test) --test shipped page::
 
-alerts-test: lab ## The alerts and the dashboard with promtool
+alerts-test: lab ## Test the alerts and the dashboard with promtool
 	@hack/setup alerts
 	@$(cargo-test) --test shipped alerts::
 
-fuzz: ## Feed the parsers new inputs for half a minute each; hack/fuzz does it for longer
+fuzz: ## Fuzz each parser for 30 s; hack/fuzz does it for longer
 	@hack/fuzz 30
 
-long: binary ## The tests with the release program, and with more rounds where they have rounds
+long: binary ## Run the tests with the release binary and more rounds
 	@FERROLB_LONG=1 PROPTEST_CASES=512 PROPTEST_RNG_SEED=$$RANDOM $(MAKE) --no-print-directory --keep-going unit lab-tier nftables-tier ipvs-tier
 
-simulate: ## Let one of 500 simulated nodes crash
+simulate: ## Simulate a node crash in a 500-node cluster
 	@FERROLB_NODES=500 FERROLB_ADDRESSES=10 $(cargo-test) --test simulation large_cluster -- --nocapture
 
-e2e: lab audited ## A cluster of real kubelets with Flannel and with Calico, and Kubernetes' own tests: needs root; PLUGIN=calico PROXY=nftables
+e2e: lab audited ## Test real kubelets with Flannel and Calico, including the upstream Kubernetes tests; needs root; PLUGIN=calico PROXY=nftables
 	@case "$(PLUGIN)" in "" | flannel | calico) ;; *) echo "PLUGIN must be flannel or calico" >&2; exit 2 ;; esac
 	@hack/setup e2e
 	@hack/e2e
@@ -235,12 +235,12 @@ e2e: lab audited ## A cluster of real kubelets with Flannel and with Calico, and
 	  FERROLB_PROXY=$$proxy FERROLB_NEEDS=strict $(cargo-test) --test e2e -- --nocapture --test-threads=1 --skip $${other}_only $(PLUGIN) || code=$$?; \
 	  done; exit $$code
 
-installers: lab $(if $(chosen-program),,audited) ## The manual's commands on kubeadm and minikube, beside MetalLB; needs root; FERROLB_SCENARIOS=round-trip
+installers: lab $(if $(chosen-program),,audited) ## Test the documented commands on kubeadm and minikube, alongside MetalLB; needs root; FERROLB_SCENARIOS=round-trip
 	@hack/setup machines
 	@$(if $(findstring upgrade,$(or $(FERROLB_SCENARIOS),upgrade)),hack/previous $(FROM))
 	@FERROLB_BIN=$(abspath $(or $(chosen-program),$(release))) FERROLB_NEEDS=strict $(cargo-test) --test installers -- --nocapture
 
-oldest: plane ## The client and the controller with the oldest supported Kubernetes; needs micromamba
+oldest: plane ## Test the client and the controller with the oldest supported Kubernetes; needs micromamba
 	@hack/setup oldest
 	@KUBEBUILDER_ASSETS=$(abspath target/lab/oldest) $(cargo-test) --test cluster -- client:: controller:: members::a_node_of
 
@@ -251,24 +251,24 @@ oldest-kernel-tests := a_node_loads_its_modules what_is_applied_is_read_back mat
 oldest-kernel-nftables-tests := a_node_loads_its_modules matrix::source_ranges a_client_keeps_its_endpoint_under_a_local_policy \
   a_hash_gives_a_client traffic:: flows:: a_restart_under_load direct::udp_flows direct::errors
 
-oldest-kernel: lab binary ## A part of the kernel tier on the oldest supported kernel, Debian's 5.10, in an emulated machine
+oldest-kernel: lab binary ## Run part of the kernel tier on the oldest supported kernel, Debian's 5.10, in an emulator
 	@hack/setup oldest-kernel
 	@$(call programs,cold_kernel kernel kernel_ops) | \
 	  FERROLB_PROXY=ipvs FERROLB_NEEDS=strict $(lab) tests --oldest-kernel --skip nftables_only $(oldest-kernel-tests)
 	@$(call programs,cold_kernel kernel) | \
 	  FERROLB_PROXY=nftables FERROLB_NEEDS=strict $(lab) tests --oldest-kernel $(oldest-kernel-nftables-tests)
 
-arm64: ## Traffic through both datapaths with the release program for arm64, on Debian's kernels in an emulated machine
+arm64: ## Test both datapaths with the arm64 release binary, on Debian's kernels in an emulator
 	@hack/setup image arm64 arm64-kernel
 	@hack/binary arm64
 	@hack/arm64 $(target)/arm64/ferrolb
 
-migration: plane binary ## Go from the real MetalLB to ferrolb and back; building MetalLB takes five minutes
+migration: plane binary ## Test migration from the real MetalLB, and rollback; building MetalLB takes five minutes
 	@hack/metallb
 	@$(cargo-test) --test migration -- --nocapture
 
 FROM ?= bb9b6777
-upgrade: plane vm ## Go from an earlier version to this one and back, node by node, with traffic; FROM=TAG
+upgrade: plane vm ## Test a rolling upgrade from an earlier version, and rollback, under traffic; FROM=TAG
 	@hack/previous $(FROM)
 	@$(call programs,upgrade) | $(lab) tests
 
@@ -277,7 +277,7 @@ upgrade: plane vm ## Go from an earlier version to this one and back, node by no
 plain := CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false
 # As a setting of the profile, this would build twice what macros and the program both use.
 plain += RUSTFLAGS="$${RUSTFLAGS:-} -Cpanic=abort"
-demo: ## Show three nodes and a client that use the users' manifests; PROXY=ipvs
+demo: ## Run a demo with three nodes, a client and the example manifests; PROXY=ipvs
 	@hack/setup build
 	@echo "== ferrolb and the lab (a few minutes the first time, and then seconds)"
 	@hack/setup demo & \
@@ -293,16 +293,16 @@ outside := cargo bench -q --profile test --workspace --bench
 # The time of the stand-in for IPVS counts in a start, so it is optimised as the kernel is.
 as_the_kernel := $(foreach setting,opt-level=2 debug-assertions=false,--config profile.test.package.ferrolb-tests.$(setting))
 
-bench: bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals ## The next eight
+bench: bench-allocator bench-controller bench-passes bench-proxy bench-node bench-failover bench-arrivals ## Run the next eight benchmarks
 
-bench-allocator: ## Measure what one more Service costs the allocator
+bench-allocator: ## Measure the allocator's cost per additional Service
 	@hack/setup build
 	@cargo bench -q -p ferrolb-controller --features testing --bench allocator | $(call record,allocator)
 
-bench-controller: plane binary ## Measure how long many Services wait for an address, after hack/metallb with MetalLB too; FERROLB_SERVICES=500
+bench-controller: plane binary ## Measure IP assignment time for many Services, including MetalLB's after hack/metallb; FERROLB_SERVICES=500
 	@$(outside) controller | $(call record,controller)
 
-bench-passes: ## Measure what the proxy computes for a start and for a change
+bench-passes: ## Measure the proxy's computation at startup and per change
 	@hack/setup build
 	@cargo bench -q -p ferrolb-proxy --bench passes | $(call record,passes)
 
@@ -310,20 +310,20 @@ bench-proxy: vm ## Measure the proxy on a real kernel; FERROLB_SIZES=5000x50,700
 	@{ [ -e /proc/net/ip_vs ] || cargo bench -q -p ferrolb-proxy --bench kernel; \
 	  cargo bench -q -p ferrolb-proxy --bench kernel --no-run --message-format=json-render-diagnostics | $(lab) tests --no-plane; } | $(call record,proxy)
 
-bench-node: build ## Measure a node's memory, an idle minute, changes and a busy start
+bench-node: build ## Measure an agent's memory, idle cost, updates and startup under load
 	@$(outside) node | $(call record,node)
 
-bench-failover: bench-outage ## Measure how long 500 addresses are gone if a node dies, after bench-outage; FERROLB_ROUNDS=5
+bench-failover: bench-outage ## Run bench-outage, then measure the failover time for 500 VIPs; FERROLB_ROUNDS=5
 	@$(outside) failover | $(call record,failover)
 
-bench-outage: plane binary ## Measure how long new connections fail if a node dies; FERROLB_DEATHS=30 FERROLB_PORTS=fresh FERROLB_FORWARDING=direct
+bench-outage: plane binary ## Measure how long new connections fail after a node failure; FERROLB_DEATHS=30 FERROLB_PORTS=fresh FERROLB_FORWARDING=direct
 	@hack/metallb
 	@FERROLB_PROXY=$(or $(PROXY),nftables) $(outside) outage | $(call record,outage)
 
-bench-arrivals: plane binary ## Measure how long new Services take in a cluster, and count the writes; FERROLB_ADDRESSES=500
+bench-arrivals: plane binary ## Measure the setup time and API writes for new Services; FERROLB_ADDRESSES=500
 	@$(outside) arrivals | $(call record,arrivals)
 
-bench-api-load: plane binary ## Count what an idle cluster of 10, 100 and 500 nodes costs its API server
+bench-api-load: plane binary ## Measure the API server load of idle clusters with 10, 100 and 500 nodes
 	@$(outside) api_load | $(call record,api-load)
 
 # Runs a benchmark on this kernel, with more options for cargo. What needs IPVS runs in the VM if this kernel has none.
@@ -331,7 +331,7 @@ beside-kube-proxy = export KUBEBUILDER_ASSETS=$(abspath target/lab/peer); \
   if [ "$(PROXY)" = nftables ]; then $(outside) $(1); else [ -e /proc/net/ip_vs ] || $(outside) $(1) $(2); \
   $(outside) $(1) --no-run --message-format=json-render-diagnostics | $(lab) tests; fi
 
-bench-kube-proxy: plane vm binary ## Compare start, changes and memory with kube-proxy; PROXY=nftables FERROLB_SERVICES=1000,10000
+bench-kube-proxy: plane vm binary ## Compare startup, updates and memory with kube-proxy; PROXY=nftables FERROLB_SERVICES=1000,10000
 	@hack/kube-proxy
 	@$(call beside-kube-proxy,kube_proxy,$(as_the_kernel)) | $(call record,kube-proxy)
 
@@ -344,16 +344,16 @@ has-ipvs := $(wildcard /proc/net/ip_vs)
 needs-vm := $(if $(has-ipvs),,$(filter ipvs,$(PROXY)))
 bench-busy bench-moves bench-connections: export FERROLB_PROXY := $(or $(PROXY),$(if $(has-ipvs),ipvs,nftables))
 
-bench-busy: plane $(if $(needs-vm),vm) binary ## Measure a node with many connections, beside kube-proxy; PROXY=ipvs FERROLB_CONNECTIONS=20000 FERROLB_ONLY=nat,direct
+bench-busy: plane $(if $(needs-vm),vm) binary ## Compare with kube-proxy on a node with many connections; PROXY=ipvs FERROLB_CONNECTIONS=20000 FERROLB_ONLY=nat,direct
 	@hack/kube-proxy
 	@export KUBEBUILDER_ASSETS=$(abspath target/lab/peer); \
 	  $(outside) busy $(if $(needs-vm),--no-run --message-format=json-render-diagnostics | $(lab) tests --timeout 7200) | $(call record,busy)
 
-bench-moves: plane $(if $(needs-vm),vm) binary ## Count the connections that moves, pauses, roll-outs and reloads break; PROXY=ipvs FERROLB_ROWS=moves,pauses
+bench-moves: plane $(if $(needs-vm),vm) binary ## Count the connections broken by VIP moves, pauses, rollouts and reloads; PROXY=ipvs FERROLB_ROWS=moves,pauses
 	@hack/metallb
 	@$(outside) moves $(if $(needs-vm),--no-run --message-format=json-render-diagnostics | $(lab) tests) | $(call record,moves)
 
-bench-connections: bench-moves ## That, and the figures of direct forwarding; FERROLB_CONNECTIONS=10000 FERROLB_MOVES=50
+bench-connections: bench-moves ## Run bench-moves, then measure direct forwarding (DSR); FERROLB_CONNECTIONS=10000 FERROLB_MOVES=50
 ifeq ($(needs-vm),)
 	@$(outside) connections | $(call record,connections)
 	@$(outside) steering | $(call record,steering)
@@ -361,15 +361,15 @@ else
 	@echo "not run: the figures of direct forwarding, because this kernel has no IPVS"
 endif
 
-bench-bgp: plane binary ## Measure BGP beside MetalLB's native speaker, with BIRD as the router; FERROLB_ADDRESSES=5000 FERROLB_ROUNDS=3
+bench-bgp: plane binary ## Compare BGP with MetalLB's native speaker, using BIRD as the router; FERROLB_ADDRESSES=5000 FERROLB_ROUNDS=3
 	@hack/metallb
 	@FERROLB_PROXY=$(or $(PROXY),nftables) $(outside) bgp | $(call record,bgp)
 
-bench-control-plane: plane binary ## Measure how long the API is away, beside keepalived; FERROLB_ROUNDS=5 FERROLB_FAULTS=100
+bench-control-plane: plane binary ## Compare control-plane VIP downtime with keepalived; FERROLB_ROUNDS=5 FERROLB_FAULTS=100
 	@hack/setup keepalived
 	@$(outside) control_plane | $(call record,control-plane)
 
-bench-probes: lab binary ## Measure what the readiness probes of a folder cost; FERROLB_BACKENDS=1000
+bench-probes: lab binary ## Measure the cost of readiness probes in standalone mode; FERROLB_BACKENDS=1000
 	@$(outside) probes | $(call record,probes)
 
 bench-metallb: plane binary ## Compare with MetalLB's speaker on the same Services; FERROLB_ADDRESSES=500 FERROLB_ROUNDS=3
