@@ -178,9 +178,12 @@ impl Lans {
     pub fn of(&self, address: IpAddr) -> impl Iterator<Item = &Lan> {
         let has_it = move |net: &IpNet| net.contains(&address);
         let is_known = self.subnets.iter().any(has_it);
-        self.interfaces.iter().filter(move |lan| match is_known {
-            true => lan.subnets.iter().any(has_it),
-            false => lan.is_primary || !lan.members.is_empty(),
+        self.interfaces.iter().filter(move |lan| {
+            if is_known {
+                lan.subnets.iter().any(has_it)
+            } else {
+                lan.is_primary || !lan.members.is_empty()
+            }
         })
     }
 }
@@ -210,9 +213,12 @@ impl DirectStatus {
     /// Why nodes are excluded, as a part of a sentence.
     pub fn exclusions(&self) -> String {
         let named = self.excluded.iter().take(MAX_NAMED_NODES);
-        let named = named.map(|(node, why)| match node.is_empty() {
-            true => "some endpoints have no nodeName".to_owned(),
-            false => format!("node {} {why}", quoted(node)),
+        let named = named.map(|(node, why)| {
+            if node.is_empty() {
+                "some endpoints have no nodeName".to_owned()
+            } else {
+                format!("node {} {why}", quoted(node))
+            }
         });
         let more = self.excluded.len().saturating_sub(MAX_NAMED_NODES);
         let more = (more > 0).then(|| format!("{more} more are left out"));

@@ -31,10 +31,11 @@ impl Labels {
 
 impl From<BTreeMap<String, String>> for Labels {
     fn from(map: BTreeMap<String, String>) -> Self {
-        match map.is_empty() {
+        if map.is_empty() {
             // The default value does not allocate.
-            true => Self::default(),
-            false => Self(map.into_iter().map(|(n, v)| (n.into(), v.into())).collect()),
+            Self::default()
+        } else {
+            Self(map.into_iter().map(|(n, v)| (n.into(), v.into())).collect())
         }
     }
 }

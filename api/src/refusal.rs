@@ -124,9 +124,10 @@ impl fmt::Display for Refusal {
                     f,
                     "not allowed to {right}: grant this user that permission (see deploy/kustomize/base/rbac.yaml)"
                 )?;
-                match said.is_empty() {
-                    true => Ok(()),
-                    false => write!(f, "; the API server says: {said}"),
+                if said.is_empty() {
+                    Ok(())
+                    } else {
+                    write!(f, "; the API server says: {said}")
                 }
             }
             Self::NotFound { said } | Self::Conflict { said } | Self::Rejected { said } => {

@@ -42,9 +42,10 @@ impl Scheduler {
 
 impl fmt::Display for Scheduler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.by_port {
-            true => write!(f, "{0},{0}-port", self.name),
-            false => f.write_str(self.name),
+        if self.by_port {
+            write!(f, "{0},{0}-port", self.name)
+        } else {
+            f.write_str(self.name)
         }
     }
 }

@@ -73,17 +73,18 @@ fn sign(socket: &TcpSocket, peer: SocketAddr, key: &[u8]) -> io::Result<()> {
 
 /// Sets the TTL and the DSCP of a socket's packets.
 pub(crate) fn mark(socket: &impl AsFd, is_v4: bool) -> io::Result<()> {
-    match is_v4 {
-        true => setsockopt(socket, sockopt::Ipv4Ttl, &MAX_TTL.into()).and(setsockopt(
+    if is_v4 {
+        setsockopt(socket, sockopt::Ipv4Ttl, &MAX_TTL.into()).and(setsockopt(
             socket,
             sockopt::Ipv4Tos,
             &NETWORK_CONTROL,
-        ))?,
-        false => setsockopt(socket, sockopt::Ipv6Ttl, &MAX_TTL.into()).and(setsockopt(
+        ))?
+    } else {
+        setsockopt(socket, sockopt::Ipv6Ttl, &MAX_TTL.into()).and(setsockopt(
             socket,
             sockopt::Ipv6TClass,
             &NETWORK_CONTROL,
-        ))?,
+        ))?
     }
     Ok(())
 }

@@ -71,27 +71,30 @@ pub(crate) struct CheckArgs {
 /// Runs and prints the checks. A failed check returns an error, so that scripts notice.
 pub(crate) fn main(args: &CheckArgs) -> Result<(), Error> {
     let runtime = api::runtime()?;
-    let steps = match args.target.names_cluster() {
-        true => runtime.block_on(cluster(args))?,
-        false => runtime.block_on(machine(args)),
+    let steps = if args.target.names_cluster() {
+        runtime.block_on(cluster(args))?
+    } else {
+        runtime.block_on(machine(args))
     };
     steps::show(&steps, args.output)?;
-    match are_well(&steps) {
-        true => Ok(()),
-        false => Err(Error::Lacking),
+    if are_well(&steps) {
+        Ok(())
+    } else {
+        Err(Error::Lacking)
     }
 }
 
 async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
     let connection = status::cluster::connect(&args.target).await?;
     let survey = survey::take(&connection, &args.target.pool_namespace).await?;
-    let mut steps = match args.pre {
-        true => survey::judge::before(
+    let mut steps = if args.pre {
+        survey::judge::before(
             &survey,
             args.proxy != Some(Proxy::None),
             args.target.scope().lb_class.as_deref(),
-        ),
-        false => survey::judge::after(&survey),
+        )
+    } else {
+        survey::judge::after(&survey)
     };
     steps.retain(|step| step.title != NO_OTHER_BALANCER || args.target.lb_class.is_none());
     if !args.pre && are_well(&steps) {

@@ -64,9 +64,10 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     crate::api::runtime()?.block_on(async {
         lock_datapath().await?;
         let before = present(&config).await;
-        let note = match args.keep_ipvs {
-            true => leave(config.clone()).await,
-            false => remove(&config).await,
+        let note = if args.keep_ipvs {
+            leave(config.clone()).await
+        } else {
+            remove(&config).await
         };
         let unknown = |error| format!("what was removed is not known: {error}\n");
         let report = report(before, present(&config).await).unwrap_or_else(unknown);

@@ -171,9 +171,10 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
         if args.is_some_and(|args| args.wait) {
             return Err(Error::Failed("no agent runs here, so --wait cannot count the connections that the kernel may still forward: start the agent, which will be drained, and run this again".into()));
         }
-        return print(match drain {
-            true => b"ferrolb is not running here. It will be drained when it starts.\n".as_slice(),
-            false => b"ferrolb is not running here. It will not be drained when it starts.\n",
+        return print(if drain {
+            b"ferrolb is not running here. It will be drained when it starts.\n".as_slice()
+        } else {
+            b"ferrolb is not running here. It will not be drained when it starts.\n"
         });
     }
     let began = Instant::now();

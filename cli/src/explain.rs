@@ -97,13 +97,15 @@ pub(crate) struct ExplainArgs {
 /// Prints the steps. A fault is an error, so that scripts notice it.
 pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     let service = args.service.clone().unwrap_or_default();
-    let wanted = match service.contains('/') || service.parse::<IpAddr>().is_ok() {
-        true => service,
-        false => format!("{}/{service}", args.namespace),
+    let wanted = if service.contains('/') || service.parse::<IpAddr>().is_ok() {
+        service
+    } else {
+        format!("{}/{service}", args.namespace)
     };
-    let mut explanation = match status::asks_cluster(&args.target) {
-        true => crate::api::runtime()?.block_on(of_cluster(args, &wanted))?,
-        false => of_node(args, &wanted)?,
+    let mut explanation = if status::asks_cluster(&args.target) {
+        crate::api::runtime()?.block_on(of_cluster(args, &wanted))?
+    } else {
+        of_node(args, &wanted)?
     };
     if args.output == Output::Table {
         // Every Service has an idle timeout, so that step rarely explains anything.
@@ -115,9 +117,10 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     }
     let text = encode(&explanation, args.output)?.unwrap_or_else(|| text(&explanation));
     print(text.as_bytes())?;
-    match are_well(&explanation.steps) {
-        true => Ok(()),
-        false => Err(Error::Fault),
+    if are_well(&explanation.steps) {
+        Ok(())
+    } else {
+        Err(Error::Fault)
     }
 }
 
@@ -125,16 +128,17 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
 fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     let status = status::node(&args.target.socket)?;
     if let Some(plane) = &status.control_plane {
-        return match args
+        return if args
             .service
             .as_ref()
             .is_none_or(|named| named.parse() == Ok(plane.address))
         {
-            true => Ok(control_plane::explain(&status, plane)),
-            false => Err(Error::NoService(format!(
+            Ok(control_plane::explain(&status, plane))
+        } else {
+            Err(Error::NoService(format!(
                 "`ferrolb control-plane` knows no Service: ask it about {}",
                 plane.address
-            ))),
+            )))
         };
     }
     if let Some(waits) = chain::waiting(&status.problems) {
@@ -181,9 +185,10 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
     let status = cluster::gather(&connection, &args.target.scope()).await?;
     let service = find(status.services.iter(), wanted, &status.problems)?;
     let command = answer::command(&service.key, args.client, args.client_port);
-    let asked = match chain::reaches_kernel(service) {
-        true => ask::all(&connection.client, &args.agents_service, &command).await,
-        false => Ok(Vec::new()),
+    let asked = if chain::reaches_kernel(service) {
+        ask::all(&connection.client, &args.agents_service, &command).await
+    } else {
+        Ok(Vec::new())
     };
     let kernel = match &asked {
         Ok(answers) => kernel::of_cluster(answers),

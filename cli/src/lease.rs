@@ -8,9 +8,12 @@ pub(crate) fn lease_name(class: Option<&str>) -> String {
     match class {
         None => LEASE.to_owned(),
         Some(class) => {
-            let plain = |c: char| match c.is_ascii_alphanumeric() || c == '.' {
-                true => c.to_ascii_lowercase(),
-                false => '-',
+            let plain = |c: char| {
+                if c.is_ascii_alphanumeric() || c == '.' {
+                    c.to_ascii_lowercase()
+                } else {
+                    '-'
+                }
             };
             let class: String = class.chars().map(plain).collect();
             format!("{LEASE}-{}", class.trim_matches(['-', '.']))

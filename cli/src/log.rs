@@ -45,9 +45,10 @@ pub(crate) fn init(args: &LogArgs) -> Log {
     let format = fmt::layer()
         .with_ansi(false)
         .with_writer(move || lines.clone());
-    let format = match args.log_json {
-        true => format.json().boxed(),
-        false => format.boxed(),
+    let format = if args.log_json {
+        format.json().boxed()
+    } else {
+        format.boxed()
     };
     Registry::default().with(filter).with(format).init();
     if let Some(file) = args.log_levels.clone() {
@@ -123,11 +124,12 @@ fn write(mut out: impl Write, json: bool, entries: &Receiver<Entry>, lost: &Atom
         let lost = lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
             let text = format!("{lost} lines of this log are missing, because nothing read it");
-            let line = match json {
-                true => format!(
+            let line = if json {
+                format!(
                     r#"{{"level":"WARN","fields":{{"message":"{text}"}},"target":"ferrolb::log"}}"#
-                ),
-                false => format!(" WARN ferrolb::log: {text}"),
+                )
+            } else {
+                format!(" WARN ferrolb::log: {text}")
             };
             let _ = out.write_all(format!("{line}\n").as_bytes());
         }

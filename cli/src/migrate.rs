@@ -198,10 +198,12 @@ fn listed(found: &Leftovers) -> String {
         text.push_str(&one);
         text.push('\n');
     };
-    let first = match found.is_empty() {
-        false => "kube-proxy left in this kernel:",
-        true if !found.shared.is_empty() => "There is nothing to remove.",
-        true => "kube-proxy left nothing in this kernel.",
+    let first = if !found.is_empty() {
+        "kube-proxy left in this kernel:"
+    } else if !found.shared.is_empty() {
+        "There is nothing to remove."
+    } else {
+        "kube-proxy left nothing in this kernel."
     };
     line(first.to_owned());
     for table in &found.tables {

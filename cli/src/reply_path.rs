@@ -112,9 +112,10 @@ fn selector_without_marks(address: IpAddr) -> io::Result<Selector> {
     let reroute = std::fs::read_to_string("/proc/sys/net/ipv4/vs/snat_reroute");
     let is_by_source = route::get(address, None)?.is_some_and(|route| route.is_local)
         && reroute.map_or(true, |value| value.trim() != "0");
-    Ok(match is_by_source {
-        true => Selector::Source,
-        false => Selector::Destination,
+    Ok(if is_by_source {
+        Selector::Source
+    } else {
+        Selector::Destination
     })
 }
 
@@ -157,9 +158,10 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
         let finding = format!("the interface of {address} is not on this machine");
         return well(Mark::Unknown, finding);
     };
-    let clients = match lookup.is_anybody {
-        true => "clients behind a router".to_owned(),
-        false => lookup.client.to_string(),
+    let clients = if lookup.is_anybody {
+        "clients behind a router".to_owned()
+    } else {
+        lookup.client.to_string()
     };
     let replies = format!("replies from {address} to {clients}");
     let via = next_hop(host, arrival, lookup);
@@ -169,19 +171,21 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
         fails_strict_rp_filter: needs_mark,
         cure: Some(format!(
             "On each node that may announce the address, run `{commands}`{}, and put the same into its network configuration",
-            match via.contains(ROUTER) {
-                true => format!(
+            if via.contains(ROUTER) {
+                format!(
                     " with the address of the router on {} as {ROUTER}",
                     arrival.name
-                ),
-                false => String::new(),
+                )
+            } else {
+                String::new()
             }
         )),
     };
     let ip = if address.is_ipv4() { "ip" } else { "ip -6" };
-    let clients_route = match lookup.is_anybody {
-        true => format!("{ip} route add default {via}"),
-        false => format!("{ip} route add {} {via}", lookup.client),
+    let clients_route = if lookup.is_anybody {
+        format!("{ip} route add default {via}")
+    } else {
+        format!("{ip} route add {} {via}", lookup.client)
     };
     let route = match lookup.route {
         Some(route) if route.is_local => {
@@ -189,13 +193,10 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
         }
         Some(route) if lookup.plain_route.is_some() => route,
         Some(_) => {
-            let only = match needs_mark {
-                true => {
-                    "with their mark. rp_filter and endpoints on the node itself need one without it"
-                }
-                false => {
-                    "for that source. They are lost unless there is one for the addresses of pods too"
-                }
+            let only = if needs_mark {
+                "with their mark. rp_filter and endpoints on the node itself need one without it"
+            } else {
+                "for that source. They are lost unless there is one for the addresses of pods too"
             };
             let finding = format!("{replies} have a route, but only {only}");
             return ill(Mark::Warning, finding, clients_route);

@@ -119,9 +119,10 @@ pub fn overlay(service: &Service, assignment: Option<&Assignment>, class: Option
     }
     let addresses = assignment.map_or(&[][..], |a| &a.addresses);
     if service.balancer(class) != Balancer::Other || !addresses.is_empty() {
-        let addresses = match service.is_load_balancer() {
-            true => addresses,
-            false => &[],
+        let addresses = if service.is_load_balancer() {
+            addresses
+        } else {
+            &[]
         };
         let shown = addresses.iter();
         let shown = shown.map(|ip| IngressAddress { ip: *ip, vip: true });

@@ -108,9 +108,10 @@ pub struct State {
 impl State {
     /// Creates an empty state.
     pub fn new(settings: Settings) -> Self {
-        let owned = match settings.service_cidrs_are_assumed {
-            true => &[],
-            false => &settings.service_cidrs[..],
+        let owned = if settings.service_cidrs_are_assumed {
+            &[]
+        } else {
+            &settings.service_cidrs[..]
         };
         Self {
             ownership: Ownership::new(&settings.api_servers, owned),
@@ -522,9 +523,10 @@ impl State {
 
     /// Sets whether a Service keeps the VIP even if a LAN host also uses it.
     pub(crate) fn set_established(&mut self, ip: IpAddr, is: bool) {
-        match is {
-            true => self.established.insert(ip),
-            false => self.established.remove(&ip),
+        if is {
+            self.established.insert(ip)
+        } else {
+            self.established.remove(&ip)
         };
     }
 

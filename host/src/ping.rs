@@ -48,9 +48,10 @@ impl KernelPing {
     /// Opens the socket for the family of `local`; needs a tokio runtime. `cookie` is random.
     pub fn open(local: IpAddr, cookie: [u8; 12]) -> Result<Self, PingError> {
         let v6 = local.is_ipv6();
-        let (family, protocol) = match v6 {
-            true => (AddressFamily::Inet6, SockProtocol::IcmpV6),
-            false => (AddressFamily::Inet, SockProtocol::Icmp),
+        let (family, protocol) = if v6 {
+            (AddressFamily::Inet6, SockProtocol::IcmpV6)
+        } else {
+            (AddressFamily::Inet, SockProtocol::Icmp)
         };
         let fd = socket(
             family,

@@ -120,13 +120,12 @@ impl Reader {
 
     async fn addresses(&mut self, which: Addresses, into: &mut HostSnapshot) -> io::Result<()> {
         let skipped = which.skipped(into);
-        let indexes = match skipped.is_some() && self.filters_dumps {
-            true => {
-                let others = into.iter().filter(|link| !which.skips(link));
-                others.map(|link| link.index).collect()
-            }
+        let indexes = if skipped.is_some() && self.filters_dumps {
+            let others = into.iter().filter(|link| !which.skips(link));
+            others.map(|link| link.index).collect()
+        } else {
             // Index 0 selects all interfaces.
-            false => vec![0],
+            vec![0]
         };
         for index in indexes {
             for family in FAMILIES {

@@ -134,9 +134,10 @@ impl Default for Connections {
 
 /// Interprets a bind address as kube-proxy does: in Go, `0.0.0.0` stands for all addresses of both families (`net.Listen`).
 pub(crate) fn as_kube_proxy(address: SocketAddr) -> SocketAddr {
-    match address.ip().is_unspecified() {
-        true => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
-        false => address,
+    if address.ip().is_unspecified() {
+        (Ipv6Addr::UNSPECIFIED, address.port()).into()
+    } else {
+        address
     }
 }
 

@@ -265,15 +265,14 @@ impl Authority for Observed {
             self.tell(problems);
         }
         let before = self.state.problems().to_vec();
-        let earlier = match std::mem::replace(&mut self.began, true) {
-            true => self.strays.earlier(&self.state, &batch.changes),
-            false => {
-                // Record the existing VIPs, so that this node resolves overlapping pools as the controller does.
-                let class = self.state.settings().class.as_deref();
-                let adopted = assignments(&batch.changes, class);
-                self.state.used(&adopted);
-                None
-            }
+        let earlier = if std::mem::replace(&mut self.began, true) {
+            self.strays.earlier(&self.state, &batch.changes)
+        } else {
+            // Record the existing VIPs, so that this node resolves overlapping pools as the controller does.
+            let class = self.state.settings().class.as_deref();
+            let adopted = assignments(&batch.changes, class);
+            self.state.used(&adopted);
+            None
         };
         let dirty = self.take_in(&batch.changes);
         // The first pass covers all Services and only yields explanations. Defer it to `touched`, so that it does not delay traffic.

@@ -285,9 +285,10 @@ impl<A: Authority> Node<A> {
             info!(members = names.join(" "), "the list of members changed");
             self.parts.speaker.members.send_replace(members);
         }
-        match moved {
-            true => self.locate(),
-            false => self.listeners.bind(&self.parts, &self.identity),
+        if moved {
+            self.locate()
+        } else {
+            self.listeners.bind(&self.parts, &self.identity)
         }
     }
 

@@ -100,14 +100,16 @@ impl Reporter {
             let plan = plan.or_else(|| planner.plan(&key));
             let lacks = plan.as_ref().map_or([false; 2], |plan| plan.lacks_local());
             for (keys, lacks) in self.no_local_endpoints.iter_mut().zip(lacks) {
-                match lacks {
-                    true => keys.insert(key.clone()),
-                    false => keys.remove(&key),
+                if lacks {
+                    keys.insert(key.clone())
+                } else {
+                    keys.remove(&key)
                 };
             }
-            match plan.as_ref().is_some_and(|plan| plan.sends_clients_on()) {
-                true => self.sent_on.insert(key.clone()),
-                false => self.sent_on.remove(&key),
+            if plan.as_ref().is_some_and(|plan| plan.sends_clients_on()) {
+                self.sent_on.insert(key.clone())
+            } else {
+                self.sent_on.remove(&key)
             };
             let status = plan.and_then(|plan| {
                 service_status(planner.state(), &key, &plan, datapath.service(&key))

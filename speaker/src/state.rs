@@ -444,9 +444,10 @@ impl State {
 
 /// Records that a VIP was added or removed. Opposite transitions cancel out.
 fn record(moved: &mut Moved, (address, has_come): Transition) {
-    let (same, opposite) = match has_come {
-        true => (&mut moved.added, &mut moved.removed),
-        false => (&mut moved.removed, &mut moved.added),
+    let (same, opposite) = if has_come {
+        (&mut moved.added, &mut moved.removed)
+    } else {
+        (&mut moved.removed, &mut moved.added)
     };
     if !opposite.remove(&address) {
         same.insert(address);

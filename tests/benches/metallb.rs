@@ -115,9 +115,10 @@ impl Bench {
         self.cluster.lan.replug(&host);
         // A machine that boots has no failing ARP entries. MetalLB's speaker exits if it meets one for the API server.
         host.netns.ip("neigh flush all");
-        match self.speakers.is_some() {
-            true => *self.process(victim) = metallb::speaker(&self.cluster, victim),
-            false => self.cluster.nodes[victim].start_agent(&self.cluster.setup),
+        if self.speakers.is_some() {
+            *self.process(victim) = metallb::speaker(&self.cluster, victim)
+        } else {
+            self.cluster.nodes[victim].start_agent(&self.cluster.setup)
         }
         [times[0], times[times.len() - 1]]
     }

@@ -86,9 +86,10 @@ impl Node {
 
     /// While `is` holds, nothing leaves `eth0`, whose link stays up.
     pub fn silence(&self, is: bool) {
-        self.netns().nft(match is {
-            true => "table netdev silence { chain out { type filter hook egress device eth0 priority 0; policy drop; }; }",
-            false => "delete table netdev silence",
+        self.netns().nft(if is {
+            "table netdev silence { chain out { type filter hook egress device eth0 priority 0; policy drop; }; }"
+            } else {
+            "delete table netdev silence"
         });
     }
 

@@ -99,9 +99,12 @@ impl AddressRange {
     /// Parses a CIDR (bits beyond the prefix are cleared) or a range.
     pub fn parse(text: &str) -> Result<Self, RangeError> {
         let trimmed = text.trim();
-        let form = || match text.contains(DASHES) {
-            true => RangeError::Dash(quoted(text)),
-            false => RangeError::Form(quoted(text)),
+        let form = || {
+            if text.contains(DASHES) {
+                RangeError::Dash(quoted(text))
+            } else {
+                RangeError::Form(quoted(text))
+            }
         };
         let range = if let Some((first, last)) = trimmed.split_once('-') {
             let (Some(first), Some(last)) = (address::parse(first), address::parse(last)) else {

@@ -293,9 +293,10 @@ impl Ownership {
     /// Records that a ServiceCIDR was added, changed or deleted.
     pub fn set_service_cidr(&mut self, name: &str, nets: Option<&[IpNet]>) -> Vec<Place> {
         let after: BTreeSet<IpNet> = nets.into_iter().flatten().map(IpNet::trunc).collect();
-        let before = match after.is_empty() {
-            true => self.service_cidrs.remove(name),
-            false => self.service_cidrs.insert(name.to_owned(), after.clone()),
+        let before = if after.is_empty() {
+            self.service_cidrs.remove(name)
+        } else {
+            self.service_cidrs.insert(name.to_owned(), after.clone())
         };
         self.service_ranges
             .update(&before.unwrap_or_default(), &after)

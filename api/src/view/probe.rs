@@ -65,9 +65,10 @@ impl fmt::Display for Probe {
             None => ("tcp", None),
         };
         let (host, port, path) = (&self.host, self.port, path.unwrap_or_default());
-        match host.contains(':') {
-            true => write!(f, "{scheme}://[{host}]:{port}{path}"),
-            false => write!(f, "{scheme}://{host}:{port}{path}"),
+        if host.contains(':') {
+            write!(f, "{scheme}://[{host}]:{port}{path}")
+        } else {
+            write!(f, "{scheme}://{host}:{port}{path}")
         }
     }
 }

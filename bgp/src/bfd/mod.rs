@@ -137,10 +137,11 @@ impl Sessions {
             watched.session.configure(settings.profile);
             if watched.sender.is_err() {
                 let (family, is_multihop) = kind(peer, settings);
-                let listening = match self.listeners.contains_key(&(family, is_multihop)) {
-                    true => Ok(()),
-                    false => Listener::open(family, is_multihop)
-                        .map(|new| _ = self.listeners.insert((family, is_multihop), new)),
+                let listening = if self.listeners.contains_key(&(family, is_multihop)) {
+                    Ok(())
+                } else {
+                    Listener::open(family, is_multihop)
+                        .map(|new| _ = self.listeners.insert((family, is_multihop), new))
                 };
                 let port = socket::port(is_multihop);
                 let listening = listening.map_err(|error| {

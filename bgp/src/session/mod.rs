@@ -494,18 +494,16 @@ impl Session {
         let is_up = self.state == SessionState::Established;
         let remote = self.remote.as_ref().filter(|_| is_up);
         let withheld = self.settings.families.iter().filter_map(|family| {
-            let why = match remote?.families.contains(family) {
-                false => format!("the router has not enabled {family} for this session"),
-                true if self
-                    .paths
-                    .iter()
-                    .any(|path| Family::of(path.next_hop) == *family) =>
-                {
-                    return None;
-                }
-                true => format!(
-                    "the interface to the router has no {family} address to be the next hop"
-                ),
+            let why = if !remote?.families.contains(family) {
+                format!("the router has not enabled {family} for this session")
+            } else if self
+                .paths
+                .iter()
+                .any(|path| Family::of(path.next_hop) == *family)
+            {
+                return None;
+            } else {
+                format!("the interface to the router has no {family} address to be the next hop")
             };
             Some((family.to_string(), why))
         });

@@ -54,9 +54,10 @@ pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> C
             });
         }
     }
-    match warnings.is_empty() {
-        true => step(Mark::Good, String::new()),
-        false => step(Mark::Warning, warnings.join(". ")),
+    if warnings.is_empty() {
+        step(Mark::Good, String::new())
+    } else {
+        step(Mark::Warning, warnings.join(". "))
     }
 }
 
@@ -80,14 +81,15 @@ fn of_services<'a>(
             .iter()
             .copied()
             .filter(|link| subnet(host, link, ip).is_some());
-        match names.is_empty() {
-            true => (ip, near.collect()),
-            false => (
+        if names.is_empty() {
+            (ip, near.collect())
+        } else {
+            (
                 ip,
                 host.iter()
                     .filter(|link| names.contains(&link.name))
                     .collect(),
-            ),
+            )
         }
     };
     all.map(arrival).collect()

@@ -200,9 +200,10 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
             says: short(&step.says),
         }));
     }
-    match answer.mark != Mark::Good && answer.says.is_empty() {
-        true => Err(AskError::Unreadable),
-        false => Ok(answer),
+    if answer.mark != Mark::Good && answer.says.is_empty() {
+        Err(AskError::Unreadable)
+    } else {
+        Ok(answer)
     }
 }
 

@@ -97,11 +97,14 @@ fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
         | R::FamilyMismatch
         | R::InvalidRequest
         | R::NoMajority
-        | R::NoClusterIp => match has_address {
-            // The Service keeps its previous IP.
-            true => Stage::Granted,
-            false => Stage::Address,
-        },
+        | R::NoClusterIp => {
+            if has_address {
+                // The Service keeps its previous IP.
+                Stage::Granted
+            } else {
+                Stage::Address
+            }
+        }
         R::AddressUnchecked
         | R::NoOwner
         | R::NoAdvertisement
@@ -262,9 +265,10 @@ fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
         Stage::Announced => {
             let by = addresses.filter_map(|a| Some(format!("{} {}", a.ip, a.announcers()?)));
             let by: Vec<String> = by.collect();
-            match by.is_empty() {
-                true => (false, "no node is known to announce it".to_owned()),
-                false => (by.len() == service.addresses.len(), by.join(", ")),
+            if by.is_empty() {
+                (false, "no node is known to announce it".to_owned())
+            } else {
+                (by.len() == service.addresses.len(), by.join(", "))
             }
         }
         Stage::Endpoints => {

@@ -169,9 +169,10 @@ async fn taken(
     let mut found = reverse_path(Mark::Unknown, String::new());
     for interface in interfaces {
         let drops = format!("rp_filter drops the client's packets on {interface}");
-        let is_dropped = match way.fails_strict_rp_filter && is_strict(interface) {
-            true => Ok(true),
-            false => rp_filter_drops(client, address, interface).await,
+        let is_dropped = if way.fails_strict_rp_filter && is_strict(interface) {
+            Ok(true)
+        } else {
+            rp_filter_drops(client, address, interface).await
         };
         let (mark, says) = match (is_dropped, &way.cure) {
             // The client is behind one of the interfaces.

@@ -59,9 +59,10 @@ pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<
 const MAX_SENTENCES: usize = 12;
 
 fn step(service: &ServiceStatus, says: String) -> CheckStep {
-    let mark = match service.addresses.iter().all(|a| a.node.is_some()) {
-        true => Mark::Good,
-        false => Mark::Unknown,
+    let mark = if service.addresses.iter().all(|a| a.node.is_some()) {
+        Mark::Good
+    } else {
+        Mark::Unknown
     };
     let title = ELECTION;
     CheckStep { title, mark, says }

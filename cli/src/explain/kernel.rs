@@ -62,13 +62,15 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     causes.sort_by_key(|(answer, _)| severity(answer.mark));
     let mark = causes.first().map_or(Mark::Good, |(worst, _)| worst.mark);
     let sentence = |(answer, nodes): &(&Answer, Vec<&str>)| {
-        let says = match answer.error.is_empty() {
-            true => answer.says.clone(),
-            false => format!("{} ({})", answer.says, answer.error),
+        let says = if answer.error.is_empty() {
+            answer.says.clone()
+        } else {
+            format!("{} ({})", answer.says, answer.error)
         };
-        match nodes.len() > 1 && nodes.len() == answers.len() {
-            true => format!("all nodes: {says}"),
-            false => format!("{}: {says}", names(nodes)),
+        if nodes.len() > 1 && nodes.len() == answers.len() {
+            format!("all nodes: {says}")
+        } else {
+            format!("{}: {says}", names(nodes))
         }
     };
     let good = answers.iter().filter(|answer| severity(answer.mark) > 1);

@@ -55,9 +55,10 @@ pub(super) fn follow(file: PathBuf, set: impl Fn(EnvFilter) + Send + 'static) {
 
 /// Reads the log level file. A missing file counts as empty.
 fn read(file: &Path) -> Result<String, String> {
-    match file.exists() {
-        true => read_named(file, MAX_FILE_BYTES).map_err(|error| error.to_string()),
-        false => Ok(String::new()),
+    if file.exists() {
+        read_named(file, MAX_FILE_BYTES).map_err(|error| error.to_string())
+    } else {
+        Ok(String::new())
     }
 }
 

@@ -247,12 +247,15 @@ impl<'a> Cluster<'a> {
             Goal::Proxy(_, node) | Goal::Session(_, node, _) if self.absent.contains(node) => {
                 Ok(())
             }
-            Goal::Proxy(Side::Ferrolb, node) => match self.inspect(node, &[]).await?.is_proxy {
-                true => self.run(node, &["clean", "--yes"]).await.map(drop),
-                false => Err(format!(
-                    "node {node}: another proxy still answers, or its DaemonSet was changed back"
-                )),
-            },
+            Goal::Proxy(Side::Ferrolb, node) => {
+                if self.inspect(node, &[]).await?.is_proxy {
+                    self.run(node, &["clean", "--yes"]).await.map(drop)
+                } else {
+                    Err(format!(
+                        "node {node}: another proxy still answers, or its DaemonSet was changed back"
+                    ))
+                }
+            }
             Goal::Proxy(Side::Others, node) => {
                 let found = self.inspect(node, &[]).await?;
                 if found.is_proxy || found.has_own_rules {

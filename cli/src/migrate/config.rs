@@ -170,17 +170,19 @@ fn valid(name: &str) -> String {
     };
     let name: String = name.chars().map(allowed).take(240).collect();
     let name = name.trim_matches(|c: char| !c.is_ascii_alphanumeric());
-    match name.is_empty() {
-        true => "pool".to_owned(),
-        false => name.to_owned(),
+    if name.is_empty() {
+        "pool".to_owned()
+    } else {
+        name.to_owned()
     }
 }
 
 /// Returns `name`, with a numeric suffix if the name is already in `used`.
 fn unused(name: &str, used: &BTreeSet<String>) -> String {
     let mut candidates = (2..).map(|n| format!("{name}-{n}"));
-    match used.contains(name) {
-        true => candidates.find(|n| !used.contains(n)).unwrap_or_default(),
-        false => name.to_owned(),
+    if used.contains(name) {
+        candidates.find(|n| !used.contains(n)).unwrap_or_default()
+    } else {
+        name.to_owned()
     }
 }

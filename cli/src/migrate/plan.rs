@@ -115,9 +115,10 @@ pub(super) fn plan(
         parts.push(steps);
     }
     if !speakers.is_empty() {
-        parts.push(match survey.has_peers {
-            true => with_bgp(survey, to, &speakers),
-            false => all_at_once(to, &speakers),
+        parts.push(if survey.has_peers {
+            with_bgp(survey, to, &speakers)
+        } else {
+            all_at_once(to, &speakers)
         });
     }
     parts.push(Vec::from_iter(webhooks(survey, to)));

@@ -51,9 +51,10 @@ pub(super) fn rules(
 ) -> String {
     let (table, length) = (FIRST_TABLE.saturating_add(arrival.index), wrong.prefix_len);
     // Only the client is known to need no router.
-    let clients = match via.contains(ROUTER) {
-        true => IpNet::new(client, length),
-        false => Ok(client.into()),
+    let clients = if via.contains(ROUTER) {
+        IpNet::new(client, length)
+    } else {
+        Ok(client.into())
     };
     let (clients, selector) = match clients.map(|net| net.trunc()) {
         Ok(net) if net.prefix_len() > 0 => (net.to_string(), format!("{replies} to {net}")),

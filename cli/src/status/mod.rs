@@ -42,9 +42,10 @@ pub(crate) fn main(args: &StatusArgs) -> Result<(), Error> {
     if args.watch {
         return watch(args, shown);
     }
-    match args.exit_code && !well {
-        true => Err(Error::NotWell),
-        false => Ok(()),
+    if args.exit_code && !well {
+        Err(Error::NotWell)
+    } else {
+        Ok(())
     }
 }
 
@@ -86,9 +87,10 @@ fn is_well(health: &Health) -> bool {
 
 /// The data of the web UI for a node or a cluster.
 pub(crate) fn json(target: &Target) -> Result<String, Error> {
-    match asks_cluster(target) {
-        true => page_json(&cluster::ask(target)?, Health::of_cluster),
-        false => page_json(&node(&target.socket)?, Health::of_node),
+    if asks_cluster(target) {
+        page_json(&cluster::ask(target)?, Health::of_cluster)
+    } else {
+        page_json(&node(&target.socket)?, Health::of_node)
     }
 }
 

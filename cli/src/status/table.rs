@@ -42,9 +42,10 @@ pub(crate) fn render(status: &NodeStatus, wide: bool) -> String {
 }
 
 fn member_state(member: &MemberStatus) -> String {
-    match member.draining {
-        true => format!("{:?},Draining", member.state),
-        false => format!("{:?}", member.state),
+    if member.draining {
+        format!("{:?},Draining", member.state)
+    } else {
+        format!("{:?}", member.state)
     }
 }
 
@@ -158,9 +159,10 @@ fn services<'s>(
 ) {
     let rows = services.zip(&health.services);
     text.push('\n');
-    match wide {
-        true => columns(text, &WIDE_COLUMNS, rows.map(service)),
-        false => columns(text, &NARROW_COLUMNS, rows.map(brief)),
+    if wide {
+        columns(text, &WIDE_COLUMNS, rows.map(service))
+    } else {
+        columns(text, &NARROW_COLUMNS, rows.map(brief))
     }
 }
 

@@ -305,10 +305,11 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
     let connections = connections(survey);
     let kube_proxy = format!("kube-proxy still runs. {connections} {HOW_TO_REPLACE} node by node.");
     let is_static = |w: &&Workload| w.kind == STATIC_POD;
-    let kube_proxy = match running(survey, &[Program::KubeProxy]).iter().all(is_static) {
-        true => running_kube_proxy(survey)
-            .map(|_| format!("{kube_proxy} To stop it, {}", survey.distribution.stop())),
-        false => stop(&[Program::KubeProxy], &kube_proxy),
+    let kube_proxy = if running(survey, &[Program::KubeProxy]).iter().all(is_static) {
+        running_kube_proxy(survey)
+            .map(|_| format!("{kube_proxy} To stop it, {}", survey.distribution.stop()))
+    } else {
+        stop(&[Program::KubeProxy], &kube_proxy)
     };
     let metallb = "MetalLB still runs. Install ferrolb beside it, and `ferrolb migrate apply` takes over. Deleting its manifest would delete your pools, so remove it with `ferrolb migrate finish`.";
     let webhooks = active_webhooks(survey).join(" ");

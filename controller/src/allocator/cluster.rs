@@ -249,9 +249,10 @@ impl ClusterIps {
         }
         held.sort_by_key(|ip| first.is_some_and(|f| Family::of(*ip) != f));
         if !full.is_empty() {
-            let cure = match exclusions.are_assumed() {
-                true => "set --service-cidr to a range outside of the pools",
-                false => "widen --service-cidr",
+            let cure = if exclusions.are_assumed() {
+                "set --service-cidr to a range outside of the pools"
+            } else {
+                "widen --service-cidr"
             };
             return Err(Outcome::new(
                 Reason::NoClusterIp,

@@ -479,12 +479,12 @@ impl Decision {
         if pools.is_empty() {
             return Some(Outcome::new(Reason::NoPool, "", state.no_pool()));
         }
-        let why = match state.may_lack_pools() {
-            true => "A pool is refused or cannot be read: correct that pool",
-            false if state.are_pools_disputed() => {
-                "It keeps the address until most members have the same pools: put the same manifests on every node"
-            }
-            false => return None,
+        let why = if state.may_lack_pools() {
+            "A pool is refused or cannot be read: correct that pool"
+        } else if state.are_pools_disputed() {
+            "It keeps the address until most members have the same pools: put the same manifests on every node"
+        } else {
+            return None;
         };
         let text = format!(
             "its address is in no pool, so a node that starts now does not announce it. {why}"

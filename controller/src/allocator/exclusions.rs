@@ -73,9 +73,10 @@ impl<'a> Exclusions<'a> {
             let external = || ownership.external(ip).next().map(|_| ip);
             end.or_else(external).map_or(Ok(()), Err)?;
         }
-        match self.is_load_balancer_address(ip) || self.user(ip).is_some() {
-            true => Err(ip),
-            false => Ok(()),
+        if self.is_load_balancer_address(ip) || self.user(ip).is_some() {
+            Err(ip)
+        } else {
+            Ok(())
         }
     }
 

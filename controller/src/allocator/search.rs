@@ -198,9 +198,10 @@ impl<'a> Search<'a> {
         let mut home: Option<&IpAddressPool> = None;
         for ip in asked {
             let refuse = |reason, why: String| {
-                let asks = match self.request.reserved {
-                    true => "a pool reserves for it",
-                    false => "it asks for",
+                let asks = if self.request.reserved {
+                    "a pool reserves for it"
+                } else {
+                    "it asks for"
                 };
                 let text = format!("{asks} {ip}, {why}");
                 Err(Outcome::new(reason, self.request.field, text))
@@ -258,9 +259,10 @@ impl<'a> Search<'a> {
                     ),
                 );
             }
-            let owner = match self.old.contains(ip) {
-                true => self.context.evicts(*ip),
-                false => self.context.refuses(*ip, &self.service.key),
+            let owner = if self.old.contains(ip) {
+                self.context.evicts(*ip)
+            } else {
+                self.context.refuses(*ip, &self.service.key)
             };
             if let Some(owner) = owner {
                 return owned(owner);
@@ -301,9 +303,10 @@ impl<'a> Search<'a> {
 
     /// The conflicting owner, if any, that makes `ip` unavailable to the Service.
     fn bars(&self, ip: IpAddr) -> Option<Owner> {
-        match self.old.contains(&ip) {
-            true => self.context.evicts(ip),
-            false => self.context.bars(ip, &self.service.key, self.terms),
+        if self.old.contains(&ip) {
+            self.context.evicts(ip)
+        } else {
+            self.context.bars(ip, &self.service.key, self.terms)
         }
     }
 
@@ -374,9 +377,12 @@ impl<'a> Search<'a> {
         has.or_else(|| {
             // An IP in another Service's `externalIPs` is assigned last but not excluded, so that no tenant can exhaust a pool by listing
             // its IPs.
-            let bars = |ip| match spare {
-                true => self.bars(ip),
-                false => self.context.refuses(ip, &self.service.key),
+            let bars = |ip| {
+                if spare {
+                    self.bars(ip)
+                } else {
+                    self.context.refuses(ip, &self.service.key)
+                }
             };
             let index = self.context.index();
             index.find(pool, family, &self.service.key, self.terms, spare, bars)

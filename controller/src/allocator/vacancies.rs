@@ -41,9 +41,10 @@ impl Vacancies {
         let Some((first, last, position)) = self.range(ip) else {
             return;
         };
-        match taken.covers(first, last) {
-            true => self.vacant.remove(&position),
-            false => self.vacant.insert(position),
+        if taken.covers(first, last) {
+            self.vacant.remove(&position)
+        } else {
+            self.vacant.insert(position)
         };
     }
 
@@ -90,9 +91,10 @@ mod tests {
         let state = state("", [put_pool(lan.clone())]);
         let (mut vacancies, mut taken) = (Vacancies::new(state.pools()), Runs::default());
         let mut after = |address: &str, is_taken: bool| {
-            match is_taken {
-                true => taken.insert(ip(address)),
-                false => taken.remove(ip(address)),
+            if is_taken {
+                taken.insert(ip(address))
+            } else {
+                taken.remove(ip(address))
             }
             vacancies.update(ip(address), &taken);
             vacancies.of(&lan, Family::V4).collect::<Vec<_>>()

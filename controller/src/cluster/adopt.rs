@@ -50,15 +50,14 @@ pub(super) fn remove_forged(
             continue;
         }
         forged.extend(wrong.into_iter().map(|ip| (key.clone(), ip)));
-        match addresses.is_empty() {
-            true => assignments.remove(key),
-            false => {
-                let rest = Assignment {
-                    addresses,
-                    ..Assignment::clone(given)
-                };
-                assignments.insert(key.clone(), Arc::new(rest))
-            }
+        if addresses.is_empty() {
+            assignments.remove(key)
+        } else {
+            let rest = Assignment {
+                addresses,
+                ..Assignment::clone(given)
+            };
+            assignments.insert(key.clone(), Arc::new(rest))
         };
     }
     forged

@@ -197,9 +197,10 @@ impl Writer for KubeWriter {
     }
 
     async fn event(&self, event: &Event) -> Result<(), Refusal> {
-        let found = match event.uid.is_empty() && event.of != Kind::Service {
-            true => self.uid(event.of, &event.object).await,
-            false => event.uid.clone(),
+        let found = if event.uid.is_empty() && event.of != Kind::Service {
+            self.uid(event.of, &event.object).await
+        } else {
+            event.uid.clone()
         };
         let reporting = Reporting {
             of: event.of,

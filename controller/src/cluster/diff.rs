@@ -82,8 +82,9 @@ fn ports(service: &Service, sharers: &[&Service]) -> Box<[IngressPort]> {
         protocol: p.protocol,
         clashes: taken.contains(&(p.port, p.protocol)),
     });
-    match all.clone().any(|port| port.clashes) {
-        true => all.collect(),
-        false => Box::default(),
+    if all.clone().any(|port| port.clashes) {
+        all.collect()
+    } else {
+        Box::default()
     }
 }

@@ -84,19 +84,20 @@ impl DuplicateDetector {
         });
         let (service, holder) = (Arc::clone(service), Arc::clone(holder));
         Some(
-            match is_late_write && is_just_given && is_older && has_one_holder {
-                true => Duplicate {
+            if is_late_write && is_just_given && is_older && has_one_holder {
+                Duplicate {
                     address,
                     loser: holder,
                     holder: format!("the older Service {}", service.key),
                     older: Some(service),
-                },
-                false => Duplicate {
+                }
+            } else {
+                Duplicate {
                     address,
                     loser: service,
                     holder: format!("Service {}", holder.key),
                     older: None,
-                },
+                }
             },
         )
     }

@@ -43,21 +43,18 @@ pub(super) fn of(
         .iter()
         .flat_map(|pool| pool.ranges.iter().map(|range| (*range, pool.key.name())));
     let ranges: Vec<_> = ranges.collect();
-    let texts = match ranges.len() <= MAX_KNOWN_RANGES {
-        true => {
-            let named = ranges.iter().map(|(range, pool)| format!("{range}={pool}"));
-            named.chain(kept.iter().map(ToString::to_string)).collect()
-        }
-        false => {
-            let all = joined(
-                ranges
-                    .into_iter()
-                    .map(|(range, _)| range)
-                    .chain(kept)
-                    .collect(),
-            );
-            all.iter().map(ToString::to_string).collect()
-        }
+    let texts = if ranges.len() <= MAX_KNOWN_RANGES {
+        let named = ranges.iter().map(|(range, pool)| format!("{range}={pool}"));
+        named.chain(kept.iter().map(ToString::to_string)).collect()
+    } else {
+        let all = joined(
+            ranges
+                .into_iter()
+                .map(|(range, _)| range)
+                .chain(kept)
+                .collect(),
+        );
+        all.iter().map(ToString::to_string).collect()
     };
     [(key(class).to_owned(), texts)].into()
 }

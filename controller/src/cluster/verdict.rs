@@ -69,9 +69,10 @@ impl Verdict {
         }
         let summary = summary.trim_end().to_owned();
         Self {
-            result: match summary.is_empty() {
-                true => Validity::Valid,
-                false => Validity::Invalid,
+            result: if summary.is_empty() {
+                Validity::Valid
+            } else {
+                Validity::Invalid
             },
             error_summary: summary,
             warnings: shown,

@@ -247,9 +247,10 @@ impl Pools {
                         .by_name
                         .get(name)
                         .filter(|d| d.object == definition.object);
-                    match last_good.is_some_and(|d| next.add(d, &kept).is_ok()) {
-                        true => (text, Consequence::Kept),
-                        false => (text, Consequence::Unused),
+                    if last_good.is_some_and(|d| next.add(d, &kept).is_ok()) {
+                        (text, Consequence::Kept)
+                    } else {
+                        (text, Consequence::Unused)
                     }
                 }
             };

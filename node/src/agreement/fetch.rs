@@ -136,9 +136,10 @@ impl Fetch {
         if self.received == self.parts.len() {
             let whole: Vec<u8> = self.parts.iter().flatten().flatten().copied().collect();
             let version = self.version.clone();
-            return Progress::Done(match difference {
-                true => self.base.changed(version, &whole),
-                false => Table::decode(version, &whole),
+            return Progress::Done(if difference {
+                self.base.changed(version, &whole)
+            } else {
+                Table::decode(version, &whole)
             });
         }
         let window = self.asked.start..self.asked.end.min(self.parts.len());

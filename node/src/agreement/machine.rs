@@ -176,9 +176,10 @@ impl Machine {
         let Some((first, last)) = self.told else {
             return self.tell_all(now);
         };
-        let again = match self.is_asking() {
-            true => self.timers.again(first, last),
-            false => last + self.timers.digest(),
+        let again = if self.is_asking() {
+            self.timers.again(first, last)
+        } else {
+            last + self.timers.digest()
         };
         if now >= again {
             self.tell_all(now);

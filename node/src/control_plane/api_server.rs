@@ -93,9 +93,10 @@ pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), St
 /// Probes the API server and the extra ports until the receiver is dropped.
 pub(super) fn watch(config: &ControlPlaneConfig, mut login: Login) -> watch::Receiver<Answers> {
     // Assume that a server that answers on loopback listens on all addresses, including the VIP.
-    let host = match config.address.is_ipv4() {
-        true => Ipv4Addr::LOCALHOST.to_smolstr(),
-        false => Ipv6Addr::LOCALHOST.to_smolstr(),
+    let host = if config.address.is_ipv4() {
+        Ipv4Addr::LOCALHOST.to_smolstr()
+    } else {
+        Ipv6Addr::LOCALHOST.to_smolstr()
     };
     let probe = |port, http| Probe {
         timeout: PROBE_TIMEOUT.mul_f64(config.timer_scale.max(1.0)),

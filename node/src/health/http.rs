@@ -96,9 +96,10 @@ impl Answer {
 }
 
 fn answer(well: bool, body: String) -> Reply {
-    let code = match well {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    let code = if well {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     };
     typed(code, "application/json", body)
 }

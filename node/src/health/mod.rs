@@ -229,9 +229,11 @@ impl HealthServer {
             return;
         }
         let places: Vec<SocketAddr> = self.places.iter().map(|a| (*a, port).into()).collect();
-        let opened = match (self.served.len() + 1) * places.len() <= self.room {
-            true => open(&places, answer, &self.health_checks, &self.connections).map_err(|why| format!("{why}: stop the program that uses the port")),
-            false => Err("This node keeps its other open files for its own work: raise their hard limit (`ulimit -Hn`)".to_owned()),
+        let opened = if (self.served.len() + 1) * places.len() <= self.room {
+            open(&places, answer, &self.health_checks, &self.connections)
+                .map_err(|why| format!("{why}: stop the program that uses the port"))
+        } else {
+            Err("This node keeps its other open files for its own work: raise their hard limit (`ulimit -Hn`)".to_owned())
         };
         match opened {
             Ok(served) => {

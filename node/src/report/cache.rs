@@ -165,9 +165,10 @@ impl StatusCache {
                     continue;
                 }
                 Change::Upsert(Object::Node(node)) => {
-                    match node.unready {
-                        true => self.unready_nodes.insert(node.name.clone()),
-                        false => self.unready_nodes.remove(&node.name),
+                    if node.unready {
+                        self.unready_nodes.insert(node.name.clone())
+                    } else {
+                        self.unready_nodes.remove(&node.name)
                     };
                     continue;
                 }
@@ -270,9 +271,10 @@ impl StatusCache {
             if let Some(name) = new.as_ref().and_then(owner) {
                 *self.announced.entry(name).or_default() += 1;
             }
-            match new.as_ref().is_some_and(|a| a.conflict().is_some()) {
-                true => self.conflicts.insert(ip),
-                false => self.conflicts.remove(&ip),
+            if new.as_ref().is_some_and(|a| a.conflict().is_some()) {
+                self.conflicts.insert(ip)
+            } else {
+                self.conflicts.remove(&ip)
             };
             match new {
                 Some(address) => self.addresses.insert(ip, address),
@@ -299,9 +301,10 @@ impl StatusCache {
     pub(crate) fn proxied(&mut self, changes: Delta<ObjectKey, Arc<Proxied>>) {
         for (key, status) in changes {
             let programmed = status.as_ref().is_some_and(|s| s.programmed);
-            let mut changed = match programmed {
-                true => self.programmed.insert(key.clone()),
-                false => self.programmed.remove(&key),
+            let mut changed = if programmed {
+                self.programmed.insert(key.clone())
+            } else {
+                self.programmed.remove(&key)
             };
             let bound = status.as_ref().map(|s| &s.bound_external_ips);
             let bound = bound.filter(|bound| !bound.is_empty());
@@ -466,10 +469,12 @@ impl StatusCache {
             }
         });
         let vips = vips.collect();
-        let programmed = match self.has_proxy {
-            false => Programmed::Elsewhere,
-            true if self.programmed.contains(key) => Programmed::Yes,
-            true => Programmed::No,
+        let programmed = if !self.has_proxy {
+            Programmed::Elsewhere
+        } else if self.programmed.contains(key) {
+            Programmed::Yes
+        } else {
+            Programmed::No
         };
         let orphan = |orphan: &AddressStatus| {
             let (ip, me) = (orphan.ip, &self.me);
@@ -582,9 +587,10 @@ impl StatusCache {
         let servers = proxied.ports.iter().flat_map(|port| &port.servers);
         let mut refused = servers.filter(|s| s.refused == Some(reason));
         let is_own = |ip: &IpAddr| self.own.contains(ip) && service.external_ips.contains(ip);
-        match !general && refused.any(|s| is_own(&s.addr.ip())) {
-            true => Refused::Here,
-            false => Refused::Everywhere,
+        if !general && refused.any(|s| is_own(&s.addr.ip())) {
+            Refused::Here
+        } else {
+            Refused::Everywhere
         }
     }
 }

@@ -146,9 +146,10 @@ impl Health {
         }
         for ((is_foreign, message), keys) in grouped(sentences) {
             let text = format!("{}: {message}", names(&keys, MAX_NAMES));
-            match is_foreign {
-                true => self.foreign.push(text),
-                false => self.degraded.push(text),
+            if is_foreign {
+                self.foreign.push(text)
+            } else {
+                self.degraded.push(text)
             }
         }
     }
@@ -156,9 +157,10 @@ impl Health {
 
 fn assess(service: &ServiceStatus, loss: Option<&LossStatus>) -> ServiceHealth {
     let is_losing = service.state == ServiceState::Serving && loss.is_some_and(|loss| loss.problem);
-    let (state, reason) = match is_losing {
-        true => ("Losing".to_owned(), kinds::LOST_CONNECTIONS.to_owned()),
-        false => (format!("{:?}", service.state), service.reason.to_string()),
+    let (state, reason) = if is_losing {
+        ("Losing".to_owned(), kinds::LOST_CONNECTIONS.to_owned())
+    } else {
+        (format!("{:?}", service.state), service.reason.to_string())
     };
     let mut details = Vec::from_iter(service.is_degraded().then(|| service.message.clone()));
     details.extend(loss.map(|loss| loss.message.clone()));

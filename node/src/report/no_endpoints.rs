@@ -49,9 +49,10 @@ pub fn explain<'p>(
         && let Some(pod) =
             unusable.find(|pod| pod.key.namespace() == key.namespace() && selects(service, pod))
     {
-        let why = match pod.finished {
-            true => "has finished. Add a pod that runs",
-            false => "has no status.podIP. Write the address of the pod there",
+        let why = if pod.finished {
+            "has finished. Add a pod that runs"
+        } else {
+            "has no status.podIP. Write the address of the pod there"
         };
         return Some(format!(
             "Pod {} matches its spec.selector, but {why}",

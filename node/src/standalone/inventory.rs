@@ -42,9 +42,10 @@ impl Bucket {
 /// The bucket and the name of an object.
 pub(super) fn place(kind: Kind, key: &ObjectKey) -> (usize, String) {
     let name = format!("{kind} {key}");
-    let bucket = match defines_pools(kind) {
-        true => POOLS,
-        false => 1 + hash(&name) as usize % (BUCKETS - 1),
+    let bucket = if defines_pools(kind) {
+        POOLS
+    } else {
+        1 + hash(&name) as usize % (BUCKETS - 1)
     };
     (bucket, name)
 }

@@ -132,9 +132,10 @@ impl Filtered {
         if request_filters != self.request_filters.0 {
             self.request_filters = (request_filters, passed);
         }
-        match passed == self.request_filters.1 || self.requests > 0 {
-            true => &self.request_filters.0,
-            false => &[],
+        if passed == self.request_filters.1 || self.requests > 0 {
+            &self.request_filters.0
+        } else {
+            &[]
         }
     }
 

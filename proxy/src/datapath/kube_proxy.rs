@@ -30,12 +30,13 @@ impl KubeProxyDetector {
 
     /// The status problem for a running kube-proxy or its leftover rules, if any.
     pub fn problem(&self) -> Option<Problem> {
-        Some(match self.is_running {
-            true => proxy_problem(KUBE_PROXY_REASON, KUBE_PROXY_RUNS),
-            false => proxy_problem(
+        Some(if self.is_running {
+            proxy_problem(KUBE_PROXY_REASON, KUBE_PROXY_RUNS)
+        } else {
+            proxy_problem(
                 kinds::LEFT_BY_KUBE_PROXY,
                 &self.leftovers.as_ref()?.problem()?,
-            ),
+            )
         })
     }
 }

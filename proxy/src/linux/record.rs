@@ -78,9 +78,10 @@ impl Record {
         for change in changes.values_mut() {
             change.boot.clone_from(&self.boot);
         }
-        match changes == recorded {
-            true => Ok(()),
-            false => self.store(&changes),
+        if changes == recorded {
+            Ok(())
+        } else {
+            self.store(&changes)
         }
     }
 

@@ -47,9 +47,12 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
 
 /// Writes a sysctl, unless it already has the value or no longer exists.
 pub(crate) fn update(path: &Path, value: &str) -> io::Result<()> {
-    unless_gone(read(path).and_then(|now| match now == value {
-        true => Ok(()),
-        false => open(path)?.write_all(value.as_bytes()),
+    unless_gone(read(path).and_then(|now| {
+        if now == value {
+            Ok(())
+        } else {
+            open(path)?.write_all(value.as_bytes())
+        }
     }))
 }
 

@@ -121,9 +121,10 @@ impl Firewall<'_> {
 
 /// The warning about default-drop firewall chains that no client is known to have passed.
 pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
-    let to = match chains.iter().any(|c| c.hook == HookPoint::Forward) {
-        true => To::Translated,
-        false => To::Ranges(services),
+    let to = if chains.iter().any(|c| c.hook == HookPoint::Forward) {
+        To::Translated
+    } else {
+        To::Ranges(services)
     };
     format!(
         "no client has passed the firewall of this node lately. If clients get no answer, it may be the cause. {}",
@@ -167,9 +168,10 @@ fn described(c: &StrictChain, to: To<'_>) -> String {
         chain,
         ..
     } = c;
-    let owner = match c.legacy {
-        true => "iptables-legacy".to_owned(),
-        false => format!("table {family} {table}"),
+    let owner = if c.legacy {
+        "iptables-legacy".to_owned()
+    } else {
+        format!("table {family} {table}")
     };
     let rest = match to {
         To::Ranges(all) if all.len() > MAX_RANGES_PER_RULE && c.hook != HookPoint::Forward => {

@@ -59,12 +59,13 @@ pub(super) fn bridged_ranges(state: &State, family: Family) -> Vec<IpNet> {
         .bridges()
         .values()
         .filter(|bridge| !is_lan(state, bridge));
-    match own.is_empty() {
-        true => merged(
+    if own.is_empty() {
+        merged(
             bridges.flat_map(|bridge| bridge.subnets.iter().copied()),
             family,
-        ),
-        false => own,
+        )
+    } else {
+        own
     }
 }
 
@@ -85,9 +86,12 @@ pub fn ranges(state: &State, config: &Config, family: Family) -> FamilyRanges {
     } else {
         Vec::new()
     };
-    let by_ranges = || match configured.is_empty() {
-        false => (configured.clone(), configured),
-        true => (own.clone(), vec![everything(family)]),
+    let by_ranges = || {
+        if configured.is_empty() {
+            (own.clone(), vec![everything(family)])
+        } else {
+            (configured.clone(), configured)
+        }
     };
     let nowhere = || (Vec::new(), Vec::new());
     let ((pods, cluster), interfaces) = match state.proxy().detect_local {

@@ -158,9 +158,10 @@ impl Outside {
             let mut seen = known.into_iter().chain(entry.filter(|_| counts)).peekable();
             let is_seen = seen.peek().is_some();
             let stranger = seen.find(|link| !is_member(link)).cloned();
-            let changed = match in_pool {
-                true => self.of_members.remove(&addr),
-                false => is_seen && stranger.is_none() && self.of_members.insert(addr),
+            let changed = if in_pool {
+                self.of_members.remove(&addr)
+            } else {
+                is_seen && stranger.is_none() && self.of_members.insert(addr)
             };
             if changed && !in_pool {
                 tracing::info!(

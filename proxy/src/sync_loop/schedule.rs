@@ -61,9 +61,10 @@ impl Schedule {
 
     /// Records a finished flush check, including any repair, and schedules the next check.
     pub(super) fn checked(&mut self, was_flushed: bool, now: Instant) {
-        match was_flushed {
-            true => _ = self.flushes.next(0),
-            false => self.flushes.reset(),
+        if was_flushed {
+            _ = self.flushes.next(0)
+        } else {
+            self.flushes.reset()
         }
         // Neither repeated removal by others nor damage that cannot be repaired may keep this node busy.
         let excess = self
@@ -102,9 +103,10 @@ impl Schedule {
         if is_complete {
             self.retries.reset();
         }
-        let period = match is_complete {
-            true => audit_period(self.audit_period, self.virtual_servers),
-            false => self.next_retry(),
+        let period = if is_complete {
+            audit_period(self.audit_period, self.virtual_servers)
+        } else {
+            self.next_retry()
         };
         let began = self.audit_began.take().unwrap_or(now);
         self.next_audit = (began + period).max(now + period / 2);

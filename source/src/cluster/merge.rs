@@ -281,9 +281,10 @@ impl Watch {
             }
             Decoded::Part(object, error, notes) => {
                 let new = self.partial.contains(&key) || !self.known.contains_key(&key);
-                let consequence = match new {
-                    true => Consequence::Rest,
-                    false => Consequence::Kept,
+                let consequence = if new {
+                    Consequence::Rest
+                } else {
+                    Consequence::Kept
                 };
                 if new {
                     self.partial.insert(key.clone());
@@ -295,9 +296,10 @@ impl Watch {
                 std::iter::once(error).chain(notes).collect()
             }
             Decoded::Broken(_, error, notes) => {
-                let kept = match self.known.contains_key(&key) {
-                    true => Consequence::Kept,
-                    false => Consequence::Unused,
+                let kept = if self.known.contains_key(&key) {
+                    Consequence::Kept
+                } else {
+                    Consequence::Unused
                 };
                 let notes = notes.into_iter();
                 let notes = notes.map(|note| beside(note, kept));

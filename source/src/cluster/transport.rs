@@ -59,9 +59,10 @@ pub(super) fn client(
     let send_once = move |request: Request<Body>| {
         debug!(method = %request.method(), uri = %request.uri(), "request");
         // A verification must reach the same server as its watch, and must not wait on an idle connection to a dead server.
-        match is_watch(request.uri()) || is_verification(request.uri()) {
-            true => watches.request(request),
-            false => others.request(request),
+        if is_watch(request.uri()) || is_verification(request.uri()) {
+            watches.request(request)
+        } else {
+            others.request(request)
         }
     };
     let send = service_fn(move |request| retry::send(request, send_once.clone()));

@@ -153,8 +153,9 @@ fn limit(entry: &str, others: &[(String, u32)]) -> Result<(String, u32), String>
     let Some((namespace, most)) = parts else {
         return Err("write a namespace and a number, as in team-a=5".to_owned());
     };
-    match others.iter().any(|(other, _)| other == namespace) {
-        true => Err(format!("{namespace} has a quota already")),
-        false => Ok((namespace.to_owned(), most)),
+    if others.iter().any(|(other, _)| other == namespace) {
+        Err(format!("{namespace} has a quota already"))
+    } else {
+        Ok((namespace.to_owned(), most))
     }
 }

@@ -285,9 +285,10 @@ fn read_pool(
         avoid_buggy_ips: raw.avoid_buggy_ips.unwrap_or(false),
         ..IpAddressPool::default()
     };
-    let advertisements = match is_routed {
-        true => bgp::advertisements(&field("bgp-advertisements"), &pool, advertisements, aliases)?,
-        false => Vec::new(),
+    let advertisements = if is_routed {
+        bgp::advertisements(&field("bgp-advertisements"), &pool, advertisements, aliases)?
+    } else {
+        Vec::new()
     };
     Ok(ReadPool {
         pool,

@@ -171,11 +171,12 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
     let overlaps = overlaps.map(|(i, other, same)| {
         let text = |i: usize| texts.get(i).map_or("", |text| text.trim());
         let (one, other) = (text(i), text(other));
-        let message = match same {
-            true => format!("{one} is the same as {other} in this list: remove one of them"),
-            false => format!(
+        let message = if same {
+            format!("{one} is the same as {other} in this list: remove one of them")
+            } else {
+            format!(
                 "{one} overlaps {other} in this list, and the addresses in both count once: take them out of one"
-            ),
+            )
         };
         FieldError::new(format!("{field}[{i}]"), message)
     });

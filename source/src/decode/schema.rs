@@ -60,9 +60,10 @@ impl Type {
             )),
             // Non-string values were already reported as type errors.
             Self::Words(words) if value.as_str().is_some_and(|is| !words.contains(&is)) => {
-                let instead = match words.contains(&"Unknown") {
-                    true => "counts as Unknown",
-                    false => "is ignored",
+                let instead = if words.contains(&"Unknown") {
+                    "counts as Unknown"
+                } else {
+                    "is ignored"
                 };
                 Some(match nearest(value.as_str()?, words) {
                     Some(near) => {

@@ -99,9 +99,10 @@ fn families(spec: &Spec, wrong: &mut Errors) -> (DualStack, Option<Family>) {
         families.push(family);
     }
     let both = families.len() > 1;
-    let unset = match both {
-        true => DualStack::Require,
-        false => DualStack::Single,
+    let unset = if both {
+        DualStack::Require
+    } else {
+        DualStack::Single
     };
     let policy = match spec.ip_family_policy.as_deref() {
         None | Some("") => unset,
@@ -117,9 +118,10 @@ fn families(spec: &Spec, wrong: &mut Errors) -> (DualStack, Option<Family>) {
         Some(other) => {
             let words = "SingleStack, PreferDualStack or RequireDualStack";
             let error = one_of("spec.ipFamilyPolicy", other, words);
-            wrong.push(error.until_then(match both {
-                true => "RequireDualStack is used",
-                false => "SingleStack is used",
+            wrong.push(error.until_then(if both {
+                "RequireDualStack is used"
+            } else {
+                "SingleStack is used"
             }));
             unset
         }

@@ -147,9 +147,10 @@ fn authority(host: &str, port: u16) -> String {
 pub(crate) fn request_target(path: &str) -> String {
     let mut target = String::from(if path.starts_with('/') { "" } else { "/" });
     for byte in path.bytes().take_while(|byte| *byte != b'#') {
-        match byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&byte) {
-            true => target.push(byte.into()),
-            false => target += &format!("%{byte:02X}"),
+        if byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&byte) {
+            target.push(byte.into())
+        } else {
+            target += &format!("%{byte:02X}")
         }
     }
     target

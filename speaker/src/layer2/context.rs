@@ -43,9 +43,10 @@ pub(crate) struct Settings {
 impl Settings {
     /// The addresses that this speaker, or the previous one, has put on the kernel's interfaces.
     pub(crate) fn lingering(&self, links: &HostSnapshot) -> impl Iterator<Item = Binding> + use<> {
-        match self.on_loopback {
-            true => Vec::from_iter(links.control_planes()).into_iter(),
-            false => Vec::from_iter(links.leftovers()).into_iter(),
+        if self.on_loopback {
+            Vec::from_iter(links.control_planes()).into_iter()
+        } else {
+            Vec::from_iter(links.leftovers()).into_iter()
         }
     }
 

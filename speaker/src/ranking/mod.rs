@@ -106,11 +106,11 @@ impl<'a> Ranking<'a> {
         let unserved = Vec::from_iter(self.unserved.members(address));
         let served = served(self.state, address);
         let mut ready_nodes = ready_nodes(self.state, address);
-        let lost = match self.topology.lost.is_empty() {
-            true => BTreeSet::new(),
-            false => self
-                .topology
-                .may_have_lost(address, allowed(&covering(self.state, address)).as_ref()),
+        let lost = if self.topology.lost.is_empty() {
+            BTreeSet::new()
+        } else {
+            self.topology
+                .may_have_lost(address, allowed(&covering(self.state, address)).as_ref())
         };
         if !lost.is_empty() {
             if ready_nodes.is_empty() {
@@ -214,9 +214,10 @@ fn ready_nodes(state: &State, address: IpAddr) -> BTreeSet<&str> {
     let mut serving = endpoints()
         .filter(|e| e.serving)
         .filter_map(|e| e.node.as_deref());
-    match serving.all(|node| ready.contains(node)) {
-        true => BTreeSet::new(),
-        false => ready,
+    if serving.all(|node| ready.contains(node)) {
+        BTreeSet::new()
+    } else {
+        ready
     }
 }
 

@@ -125,11 +125,12 @@ impl BgpFeed {
             if let Some(candidate) = candidate.as_mut().filter(|c| c.share.is_ok()) {
                 rank(candidate, address, &mut ranking, self.is_drained);
             }
-            match candidate.as_ref().is_some_and(|c| {
+            if candidate.as_ref().is_some_and(|c| {
                 matches!(c.share, Err(Reason::NoLocalEndpoint | Reason::NoEndpoints))
             }) {
-                true => self.without_endpoint.insert(address),
-                false => self.without_endpoint.remove(&address),
+                self.without_endpoint.insert(address)
+            } else {
+                self.without_endpoint.remove(&address)
             };
             self.pending
                 .insert(Some(address), candidate.map(Input::Address));

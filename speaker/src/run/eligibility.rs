@@ -71,10 +71,9 @@ impl EligibilityGate {
     /// The programmed VIPs; none before the proxy's first pass is over. `None`: there is no proxy of ours.
     pub(super) fn programmed(&self) -> Option<&BTreeSet<IpAddr>> {
         static NONE: BTreeSet<IpAddr> = BTreeSet::new();
-        self.programmed.as_ref().map(|p| match p.complete {
-            true => &p.addresses,
-            false => &NONE,
-        })
+        self.programmed
+            .as_ref()
+            .map(|p| if p.complete { &p.addresses } else { &NONE })
     }
 
     /// The event, if any, that reports an eligibility change to the state machine. `all` gives every eligible VIP.

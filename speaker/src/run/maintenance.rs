@@ -45,9 +45,10 @@ impl Maintenance {
         if draining == machine.is_draining() || self.handing_over {
             return None;
         }
-        let what = match draining {
-            true => "this node is being drained: others take over its addresses if they can",
-            false => "this node is no longer being drained",
+        let what = if draining {
+            "this node is being drained: others take over its addresses if they can"
+        } else {
+            "this node is no longer being drained"
         };
         tracing::info!(draining, "{what}");
         Some(Event::Drain(draining))
@@ -61,9 +62,10 @@ impl Maintenance {
         if asked == machine.is_asking_for_balance() {
             return None;
         }
-        let what = match asked {
-            true => "asked to spread the addresses evenly over the nodes",
-            false => "no longer asked to spread the addresses evenly",
+        let what = if asked {
+            "asked to spread the addresses evenly over the nodes"
+        } else {
+            "no longer asked to spread the addresses evenly"
         };
         tracing::info!("{what}");
         Some(Event::Balance(asked))
@@ -86,10 +88,11 @@ impl Maintenance {
             return None;
         }
         self.handing_over = true;
-        Some(match lingers {
+        Some(if lingers {
             // VIPs that no other node takes stay here, and are left to the kernel.
-            true => Event::Drain(true),
-            false => Event::Eligible(BTreeSet::new()),
+            Event::Drain(true)
+        } else {
+            Event::Eligible(BTreeSet::new())
         })
     }
 

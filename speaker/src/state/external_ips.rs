@@ -79,9 +79,10 @@ impl ExternalIps {
             let takes_part = !self.is_arp_strict
                 && self.users(address).next().is_some()
                 && self.ownership.owners(address).all(is_named);
-            let has_changed = match takes_part {
-                true => self.current.insert(address),
-                false => self.current.remove(&address),
+            let has_changed = if takes_part {
+                self.current.insert(address)
+            } else {
+                self.current.remove(&address)
             };
             has_changed.then_some((address, takes_part))
         };

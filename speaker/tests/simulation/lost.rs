@@ -88,9 +88,10 @@ fn a_switch_that_restarts_moves_no_address() {
         let mut sim = Simulation::booted(n, 12, Net::Ideal, seed, ms(50));
         let carrier = |sim: &mut Simulation, is: bool| {
             for node in 0..n {
-                match is {
-                    true => sim.cannot_receive.remove(&node),
-                    false => sim.cannot_receive.insert(node),
+                if is {
+                    sim.cannot_receive.remove(&node)
+                } else {
+                    sim.cannot_receive.insert(node)
                 };
                 sim.event(node, Event::Plugged(is));
                 let able = sim.addrs.iter().copied().filter(|_| is).collect();

@@ -113,10 +113,11 @@ fn listing(node: &Netns, is_direct: bool) -> String {
     let read = |part: String| {
         node.thread(move || {
             let output = Netns::host().output("nft", &["--stateless", &format!("list {part}")]);
-            match output.status.success() {
-                true => String::from_utf8(output.stdout).unwrap(),
+            if output.status.success() {
+                String::from_utf8(output.stdout).unwrap()
+            } else {
                 // Its agent has just removed it. With the time in it, this listing equals no other.
-                false => format!("{part} is missing at {:?}\n", std::time::Instant::now()),
+                format!("{part} is missing at {:?}\n", std::time::Instant::now())
             }
         })
     };

@@ -17,9 +17,10 @@ fn run(name: &str, arguments: &[&str], folder: &str) -> Result<String, String> {
         .arg(workspace().join("deploy").join(folder))
         .output()
         .unwrap();
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout).unwrap()),
-        false => Err(String::from_utf8(output.stderr).unwrap()),
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).unwrap())
+    } else {
+        Err(String::from_utf8(output.stderr).unwrap())
     }
 }
 

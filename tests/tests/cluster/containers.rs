@@ -132,18 +132,20 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
     wait::expect("the definitions are served", SOON, || {
         let path = folder.path().join("objects.yaml").display().to_string();
         let output = plane.kubectl_as(User::Admin, &["apply", "-f", &path]);
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     });
     for (component, count) in [("controller", 2), ("node", 2)] {
         wait::expect(&format!("{component} is ready"), SOON, || {
             let containers = containers(&plane, component)?;
             let ready = containers.iter().filter(|c| c["ready"] == true).count();
-            match ready == count {
-                true => Ok(()),
-                false => Err(format!("{containers:?}\n{}", kubelets.logs(component))),
+            if ready == count {
+                Ok(())
+            } else {
+                Err(format!("{containers:?}\n{}", kubelets.logs(component)))
             }
         });
     }
@@ -179,9 +181,10 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
         let (says, answers) = explained(&plane)?;
         let mut answers = answers.iter();
         let told = |answer: &Value| answer["says"].to_string().contains("another proxy serves");
-        match answers.len() == 2 && answers.all(told) {
-            true => Ok(()),
-            false => Err(says),
+        if answers.len() == 2 && answers.all(told) {
+            Ok(())
+        } else {
+            Err(says)
         }
     });
     // As the cluster's own proxy, a node is ready only where the kernel has IPVS. Elsewhere it says what is missing, and the roll-out ends
@@ -190,9 +193,10 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
     // The controller replaces a Pod at once if it has not noticed yet that it is available.
     wait::expect("the controller sees that both nodes serve", SOON, || {
         let set = set()?;
-        match set["status"]["numberAvailable"] == 2 {
-            true => Ok(()),
-            false => Err(set["status"].to_string()),
+        if set["status"]["numberAvailable"] == 2 {
+            Ok(())
+        } else {
+            Err(set["status"].to_string())
         }
     });
     let before = names(&plane, "node");
@@ -204,15 +208,17 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
         let count = |field: &str| set["status"][field].as_u64().unwrap_or_default();
         let log = kubelets.logs("ferrolb-node");
         let said = able || log.contains("ip_vs");
-        match (count("updatedNumberScheduled"), count("numberReady")) == wanted && said {
-            true => Ok(()),
-            false => Err(format!("{}\n{log}", set["status"])),
+        if (count("updatedNumberScheduled"), count("numberReady")) == wanted && said {
+            Ok(())
+        } else {
+            Err(format!("{}\n{log}", set["status"]))
         }
     };
     wait::expect("the new version starts", SOON, rolled);
-    let expected = match able {
-        true => "on 2 of 2 nodes",
-        false => "the kernel has no IPVS",
+    let expected = if able {
+        "on 2 of 2 nodes"
+    } else {
+        "the kernel has no IPVS"
     };
     wait::expect("a node that cannot start is named", SOON, || {
         let (says, _) = explained(&plane)?;

@@ -166,9 +166,10 @@ fn an_assignment_is_one_write_with_the_rights_of_the_installation_and_one_event(
     });
     let pool = wait::expect("the pool shows how full it is", SOON, || {
         let pool = plane.get(path)?;
-        match pool["status"] == full {
-            true => Ok(pool),
-            false => Err(pool["status"].to_string()),
+        if pool["status"] == full {
+            Ok(pool)
+        } else {
+            Err(pool["status"].to_string())
         }
     });
     // What was applied, with the defaults, and nothing lost.

@@ -16,12 +16,13 @@ const SOON: Duration = Duration::from_secs(5);
 
 /// What `ferrolb explain` prints about a Service, for the cluster or on its first node.
 fn explain(story: &Story, on_node: bool) -> String {
-    let (flag, path) = match on_node {
-        true => (
+    let (flag, path) = if on_node {
+        (
             "--socket",
             story.cluster.nodes[0].socket(&story.cluster.setup),
-        ),
-        false => ("--kubeconfig", story.plane.kubeconfig(User::Admin)),
+        )
+    } else {
+        ("--kubeconfig", story.plane.kubeconfig(User::Admin))
     };
     let mut command = Command::new(ferrolb());
     let output = command

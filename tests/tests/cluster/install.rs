@@ -80,9 +80,10 @@ pub(super) fn try_apply(plane: &Plane, text: &str) -> Result<(), String> {
     let path = plane.folder().join("applied.yaml");
     std::fs::write(&path, text).unwrap();
     let output = plane.kubectl_as(User::Admin, &["apply", "-f", &path.display().to_string()]);
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 

@@ -127,9 +127,10 @@ impl Observer {
             // The last one may not be complete yet.
             let events: Vec<Value> = events.map_while(Result::ok).collect();
             let last = |event: &Value| event["object"]["metadata"]["name"] == name;
-            match events.iter().any(last) {
-                true => Ok(events),
-                false => Err(format!("{} events", events.len())),
+            if events.iter().any(last) {
+                Ok(events)
+            } else {
+                Err(format!("{} events", events.len()))
             }
         })
     }

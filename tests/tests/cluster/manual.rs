@@ -151,9 +151,10 @@ impl Reader {
             .output()
             .unwrap();
         let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
-        match status.success() {
-            true => Ok(text),
-            false => Err(format!("{script}\n{status}\n{text}")),
+        if status.success() {
+            Ok(text)
+        } else {
+            Err(format!("{script}\n{status}\n{text}"))
         }
     }
 

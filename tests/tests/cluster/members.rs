@@ -30,9 +30,10 @@ fn a_node_of_the_cluster_without_an_agent_is_not_a_member() {
             let status = node.status(&cluster.setup)?;
             let members = status["members"].as_array().into_iter().flatten();
             let names: BTreeSet<&str> = members.filter_map(|m| m["name"].as_str()).collect();
-            match names == expected {
-                true => Ok(()),
-                false => Err(format!("{names:?}")),
+            if names == expected {
+                Ok(())
+            } else {
+                Err(format!("{names:?}"))
             }
         });
     }

@@ -44,9 +44,10 @@ fn an_idle_controller_with_a_thousand_services_writes_its_lease_alone() {
         let assigned: u64 = pools
             .filter_map(|pool| pool["status"]["assignedIPv4"].as_u64())
             .sum();
-        let told = match assigned == MANY as u64 {
-            true => plane.get(events)?["items"].as_array().unwrap().len(),
-            false => 0,
+        let told = if assigned == MANY as u64 {
+            plane.get(events)?["items"].as_array().unwrap().len()
+        } else {
+            0
         };
         (told == MANY)
             .then_some(())

@@ -29,13 +29,12 @@ pub(crate) fn synced(node: &Netns, proxy: &Process) {
     wait::expect("kube-proxy has programmed the node", SOON, || {
         let rules = node.output("iptables-save", &["-t", "nat"]);
         let rules = String::from_utf8_lossy(&rules.stdout).into_owned();
-        match rules.contains("-A KUBE-SERVICES") && rules.contains("-j KUBE-SERVICES") {
-            true => Ok(()),
-            false => {
-                // Looking takes as much of an emulated machine as the commands that kube-proxy runs meanwhile.
-                std::thread::sleep(Duration::from_secs(1) * wait::slowness());
-                Err(format!("{rules}\n{}", proxy.log()))
-            }
+        if rules.contains("-A KUBE-SERVICES") && rules.contains("-j KUBE-SERVICES") {
+            Ok(())
+        } else {
+            // Looking takes as much of an emulated machine as the commands that kube-proxy runs meanwhile.
+            std::thread::sleep(Duration::from_secs(1) * wait::slowness());
+            Err(format!("{rules}\n{}", proxy.log()))
         }
     });
 }

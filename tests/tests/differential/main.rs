@@ -46,9 +46,10 @@ fn compare(sides: &[Side; 2], probe: Probe, model: &Model) -> Result<BTreeSet<Se
         let [theirs, ours] = &all;
         // With affinity, chance chooses one endpoint on each side.
         let is_one = |seen: &BTreeSet<Seen>| matches!(Vec::from_iter(seen)[..], [Seen::Answer(..)]);
-        let is_same = match model.has_affinity() && is_one(theirs) {
-            true => is_one(ours),
-            false => theirs == ours,
+        let is_same = if model.has_affinity() && is_one(theirs) {
+            is_one(ours)
+        } else {
+            theirs == ours
         };
         is_same
             .then(|| theirs.clone())

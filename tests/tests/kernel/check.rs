@@ -47,9 +47,10 @@ fn auto_takes_ipvs_where_the_kernel_has_it_and_nftables_elsewhere() {
         Need::Datapath,
         Need::Ferrolb
     );
-    let expected = match Need::IpVs.met() {
-        true => Datapath::Ipvs,
-        false => Datapath::Nftables,
+    let expected = if Need::IpVs.met() {
+        Datapath::Ipvs
+    } else {
+        Datapath::Nftables
     };
     let mut solo = Solo::new("auto");
     solo.setup.proxy = "auto".to_owned();

@@ -21,8 +21,8 @@ const ENDPOINTS: u8 = 50;
 const CLIENTS: u8 = 60;
 
 fn address(prefix: u8, host: u8, six: bool) -> IpAddr {
-    match six {
-        true => Ipv6Addr::new(
+    if six {
+        Ipv6Addr::new(
             0xfd00,
             prefix.into(),
             0,
@@ -32,8 +32,9 @@ fn address(prefix: u8, host: u8, six: bool) -> IpAddr {
             0,
             0x100 + u16::from(host),
         )
-        .into(),
-        false => Ipv4Addr::new(10, prefix, 1, host).into(),
+        .into()
+    } else {
+        Ipv4Addr::new(10, prefix, 1, host).into()
     }
 }
 

@@ -428,9 +428,10 @@ fn a_busy_node_records_older_connections_extends_idle_ones_and_forgets_those_tha
             .netns
             .run(|| Flow::open(V4, Ask::default()))
             .unwrap();
-        match flow.answer.from == flow.answer.local {
-            true => Ok(flow),
-            false => Err(flow.answer),
+        if flow.answer.from == flow.answer.local {
+            Ok(flow)
+        } else {
+            Err(flow.answer)
         }
     });
     assert_kept(&before.finish(None));

@@ -241,9 +241,10 @@ fn a_host_keeps_the_address_that_a_service_asked_for() {
         wait::expect("the host answers", Duration::from_secs(60), || {
             let answers = scene.answers(netns, ADDR.into(), 6443);
             let taken = scene.taken(node).contains(&ADDR.into());
-            match answers == "host" && !taken {
-                true => Ok(()),
-                false => Err(format!("{answers}, taken: {taken}")),
+            if answers == "host" && !taken {
+                Ok(())
+            } else {
+                Err(format!("{answers}, taken: {taken}"))
             }
         });
     }

@@ -35,8 +35,8 @@ fn a_restart_under_load_loses_nothing_and_writes_nothing() {
     let before = solo.kernel();
     let watched = Watched::start(&solo);
     let load = Load::start(solo.traffic());
-    let (signals, requests): (&[Signal], u64) = match ferrolb_tests::long() {
-        true => (
+    let (signals, requests): (&[Signal], u64) = if ferrolb_tests::long() {
+        (
             &[
                 Signal::SIGTERM,
                 Signal::SIGKILL,
@@ -44,8 +44,9 @@ fn a_restart_under_load_loses_nothing_and_writes_nothing() {
                 Signal::SIGTERM,
             ],
             1000,
-        ),
-        false => (&[Signal::SIGTERM, Signal::SIGKILL], 200),
+        )
+    } else {
+        (&[Signal::SIGTERM, Signal::SIGKILL], 200)
     };
     for &signal in signals {
         solo.end(signal);

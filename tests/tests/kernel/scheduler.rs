@@ -115,9 +115,10 @@ fn ipvs_only_a_scheduler_of_a_service_and_weights_of_its_endpoints_are_followed_
     split(&solo, Some("wlcc"));
     let said = wait::expect("the reason", SOON, || {
         let service = solo.service("split")?;
-        match service["reason"] == "NoScheduler" {
-            true => Ok(service["message"].as_str().unwrap_or_default().to_owned()),
-            false => Err(service.to_string()),
+        if service["reason"] == "NoScheduler" {
+            Ok(service["message"].as_str().unwrap_or_default().to_owned())
+        } else {
+            Err(service.to_string())
         }
     });
     assert_eq!(

@@ -296,9 +296,10 @@ fn a_kernel_that_answers_for_the_addresses_of_another_proxy_is_reported() {
     netns.ip(&format!("addr add {WEB}/32 dev lo"));
     let reported = |remedy: bool| {
         let said = problems(&cluster, "node-1", "interface lo")?;
-        match said.iter().any(|p| p.contains("strictARP: true")) == remedy {
-            true => Ok(()),
-            false => Err(format!("{said:?}")),
+        if said.iter().any(|p| p.contains("strictARP: true")) == remedy {
+            Ok(())
+        } else {
+            Err(format!("{said:?}"))
         }
     };
     wait::expect("it is reported", WHILE, || reported(true));

@@ -14,11 +14,10 @@ fn files(folder: &Path) -> BTreeSet<PathBuf> {
     let mut all = BTreeSet::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() && !path.is_symlink() {
-            true => all.extend(files(&path)),
-            false => {
-                all.insert(path);
-            }
+        if path.is_dir() && !path.is_symlink() {
+            all.extend(files(&path))
+        } else {
+            all.insert(path);
         }
     }
     all

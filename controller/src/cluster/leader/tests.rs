@@ -50,9 +50,10 @@ impl Store {
     async fn reach(&self) -> Result<(), Refusal> {
         let slow = self.slow.load(Ordering::Relaxed);
         sleep(Duration::from_millis(5 + u64::from(slow))).await;
-        match self.down.load(Ordering::Relaxed) {
-            true => Err(Refusal::Busy { said: "no".into() }),
-            false => Ok(()),
+        if self.down.load(Ordering::Relaxed) {
+            Err(Refusal::Busy { said: "no".into() })
+        } else {
+            Ok(())
         }
     }
 

@@ -33,9 +33,10 @@ impl LeaseTiming {
 
     /// The duration of a Lease that is written now.
     pub(super) fn lasts(&self) -> Duration {
-        match Instant::now() < self.slow_until {
-            true => self.usual.max(SLOW_LEASE_DURATION),
-            false => self.usual,
+        if Instant::now() < self.slow_until {
+            self.usual.max(SLOW_LEASE_DURATION)
+        } else {
+            self.usual
         }
     }
 
@@ -54,9 +55,10 @@ impl LeaseTiming {
                 );
             }
         }
-        let remedy = match self.lasts() > lasts {
-            true => "the next request gets more time",
-            false => "if it is that slow, raise --lease-duration",
+        let remedy = if self.lasts() > lasts {
+            "the next request gets more time"
+        } else {
+            "if it is that slow, raise --lease-duration"
         };
         answer.map_err(|_| Refusal::Unanswered {
             why: format!("no answer within {:?}; {remedy}", request_limit(lasts)),

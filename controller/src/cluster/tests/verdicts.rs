@@ -164,9 +164,10 @@ async fn a_host_takes_no_address_from_a_service_that_has_had_it_for_long() {
     for restarts in [false, true] {
         let first = service("a/1").shares("k");
         let mut harness = Harness::new(pools(), vec![first]).start().await;
-        match restarts {
-            true => harness.restart(vec![]).await,
-            false => harness.pass(Duration::from_secs(301)).await,
+        if restarts {
+            harness.restart(vec![]).await
+        } else {
+            harness.pass(Duration::from_secs(301)).await
         }
         harness
             .apply(service("t/1").shares("k").port(Protocol::Udp, 9))

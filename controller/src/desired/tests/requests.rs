@@ -189,9 +189,10 @@ fn services_that_ask_for_each_others_pools_exchange_their_addresses() {
         for (i, name) in names.iter().enumerate().take(length) {
             let next = (i + 1) % length + 1;
             // The last one asks for the address instead of the pool.
-            let asks = match i + 1 == length {
-                true => service(name).asks(&format!("10.0.0.{next}")),
-                false => service(name).pool(&format!("p{next}")),
+            let asks = if i + 1 == length {
+                service(name).asks(&format!("10.0.0.{next}"))
+            } else {
+                service(name).pool(&format!("p{next}"))
             };
             assert_eq!(has(&d, name), format!("10.0.0.{}", i + 1));
             d = then(&mut s, &d, &[put(asks)]);

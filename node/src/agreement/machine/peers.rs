@@ -90,9 +90,12 @@ impl Peers {
     /// Determines the leader: the elected member, or the next one that can lead; if none can, still the elected one. `yields`: this
     /// member cannot. Returns whether the leader has changed.
     pub(super) fn elect(&mut self, yields: bool) -> bool {
-        let can_lead = |name: &Name| match *name == self.me {
-            true => !yields,
-            false => !self.suspicions.bars(name),
+        let can_lead = |name: &Name| {
+            if *name == self.me {
+                !yields
+            } else {
+                !self.suspicions.bars(name)
+            }
         };
         let leader = self.view.placer.as_ref().map(|placer| {
             if can_lead(placer) {
@@ -110,9 +113,10 @@ impl Peers {
     /// Records from a valid status whether its sender can write to disk, and clears the sender's `RoundTooHigh` suspicion.
     pub(super) fn set_yields(&mut self, from: &Name, yields: bool, now: Instant) {
         self.suspicions.clear(Suspicion::RoundTooHigh, from);
-        match yields {
-            true => self.suspicions.raise(Suspicion::CannotWrite, from, now),
-            false => self.suspicions.clear(Suspicion::CannotWrite, from),
+        if yields {
+            self.suspicions.raise(Suspicion::CannotWrite, from, now)
+        } else {
+            self.suspicions.clear(Suspicion::CannotWrite, from)
         }
     }
 

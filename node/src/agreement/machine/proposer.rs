@@ -75,13 +75,14 @@ impl Proposer {
     /// Begins to collect promises for a ballot above the round `outbid`.
     pub(super) fn prepare(&mut self, me: &Name, outbid: u64) -> Option<&Ballot> {
         // Members would reject a round of `MAX_ROUND` or more. The state on disk is checked at start, so this cannot happen.
-        self.role = match outbid >= MAX_ROUND - 1 {
-            true => Role::Follower,
-            false => Role::Preparing(Ballot {
+        self.role = if outbid >= MAX_ROUND - 1 {
+            Role::Follower
+        } else {
+            Role::Preparing(Ballot {
                 round: outbid + 1,
                 proposer: me.clone(),
                 boot: self.boot,
-            }),
+            })
         };
         self.preparing()
     }

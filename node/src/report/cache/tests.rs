@@ -67,9 +67,10 @@ fn allocation(n: u8, vips: &[u8], ports: u8, refused: bool) -> Allocation {
     Allocation {
         service: Arc::new(service),
         pool: None,
-        reason: match refused {
-            true => Reason::PoolExhausted,
-            false => Reason::Allocated,
+        reason: if refused {
+            Reason::PoolExhausted
+        } else {
+            Reason::Allocated
         },
         message: String::new(),
     }

@@ -100,9 +100,10 @@ fn path_key(interface: u32, node: &str) -> [Key; 2] {
 
 /// The TTL of a packet after its first hop. It skips the values that steering version 1 uses as marks.
 fn lowered(ttl: u8) -> u8 {
-    match ttl.abs_diff(SECOND_CHANCE_TTL) <= 2 {
-        true => SECOND_CHANCE_TTL - 3,
-        false => ttl - 1,
+    if ttl.abs_diff(SECOND_CHANCE_TTL) <= 2 {
+        SECOND_CHANCE_TTL - 3
+    } else {
+        ttl - 1
     }
 }
 

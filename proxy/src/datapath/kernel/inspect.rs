@@ -73,9 +73,10 @@ pub trait Inspect: Send {
             for ((addr, port, _), attempts) in self.attempts().await? {
                 let [v4, v6] = &mut all;
                 let sums = if addr.is_ipv4() { v4 } else { v6 };
-                match NODE_PORTS.contains(&port) {
-                    true => sums.node_ports += attempts,
-                    false => sums.addresses += attempts,
+                if NODE_PORTS.contains(&port) {
+                    sums.node_ports += attempts
+                } else {
+                    sums.addresses += attempts
                 }
             }
             Ok(all)

@@ -49,10 +49,13 @@ impl<S: Socket> Routes<S> {
     pub(super) async fn intact(&mut self, addr: Option<IpAddr>) -> Result<Intact, KernelError> {
         Ok(match (self, addr) {
             (Self::Dummy(links), _) => links.intact(addr).await?,
-            (Self::Loopback(routes), Some(addr)) => match routes.is_local(addr).await? {
-                true => Intact::Whole,
-                false => Intact::NoAddress,
-            },
+            (Self::Loopback(routes), Some(addr)) => {
+                if routes.is_local(addr).await? {
+                    Intact::Whole
+                } else {
+                    Intact::NoAddress
+                }
+            }
             (Self::Loopback(_), None) => Intact::Whole,
         })
     }

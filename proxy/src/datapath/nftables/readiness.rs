@@ -30,9 +30,10 @@ impl Readiness {
     }
 
     pub(super) fn set_pending(&mut self, object: Object, is_pending: bool, desired: &Desired) {
-        let has_changed = match is_pending {
-            true => self.pending.insert(object),
-            false => self.pending.remove(&object),
+        let has_changed = if is_pending {
+            self.pending.insert(object)
+        } else {
+            self.pending.remove(&object)
         };
         match object {
             Object::Address(addr) => _ = self.changed_addresses.insert(addr),

@@ -54,18 +54,20 @@ impl Slots {
     pub(super) fn new(scheduler: Scheduler, weights: &Weights, room: usize) -> Self {
         if scheduler.hashes() && weights.len() > 1 {
             let size = hash_slots(weights.len());
-            let pick = match scheduler.by_port {
-                true => Slot::ByAddressAndPort(size),
-                false => Slot::ByAddress(size),
+            let pick = if scheduler.by_port {
+                Slot::ByAddressAndPort(size)
+            } else {
+                Slot::ByAddress(size)
             };
             return Self {
                 pick,
                 endpoints: maglev(weights, size),
             };
         }
-        let endpoints = match scheduler == WEIGHTED_ROUND_ROBIN {
-            true => weighted(weights, room),
-            false => weights.keys().copied().collect(),
+        let endpoints = if scheduler == WEIGHTED_ROUND_ROBIN {
+            weighted(weights, room)
+        } else {
+            weights.keys().copied().collect()
         };
         // Repeat the endpoints to fill the default slots, so that the first random draw seldom finds an empty one.
         let times = (DEFAULT_SLOTS as usize)

@@ -108,9 +108,10 @@ pub(super) fn accept_ra(net: &Path, changes: &Changes) -> Vec<(Sysctl, String)> 
     };
     let all = files::read_each(net, conf(IPV6), "accept_ra").into_iter();
     let planned = all.filter_map(|old| {
-        let new = match old.value == "1" && is_host(&old) {
-            true => Some("2".to_owned()),
-            false => is_first.then(|| old.value.clone()),
+        let new = if old.value == "1" && is_host(&old) {
+            Some("2".to_owned())
+        } else {
+            is_first.then(|| old.value.clone())
         };
         Some((old, new?))
     });

@@ -109,9 +109,12 @@ pub(super) const ACCOUNTING: [Setting; 2] = [
 pub(super) fn optional(conntrack: &Conntrack) -> Vec<Setting> {
     let defaults = proxy_config::Conntrack::default();
     // Nobody chose the default of the configuration, so it does not replace a value that somebody did choose.
-    let unless_chosen = |asked, default, kernel| match asked == default {
-        true => (asked, Keeps::AllBut(kernel)),
-        false => (asked, Keeps::Nothing),
+    let unless_chosen = |asked, default, kernel| {
+        if asked == default {
+            (asked, Keeps::AllBut(kernel))
+        } else {
+            (asked, Keeps::Nothing)
+        }
     };
     let timeouts = [
         (

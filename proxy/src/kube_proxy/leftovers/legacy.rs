@@ -46,8 +46,9 @@ pub(super) fn find(found: &mut Leftovers) -> Result<(), KernelError> {
 /// Removes the `iptables-legacy` chains listed in `found`.
 pub(super) fn remove(found: &Leftovers) -> Result<(), KernelError> {
     let chains: BTreeSet<&Place> = found.chains.iter().filter(|place| place.legacy).collect();
-    match chains.is_empty() {
-        true => Ok(()),
-        false => legacy::remove(|table, chain| chains.contains(&place(table, chain))),
+    if chains.is_empty() {
+        Ok(())
+    } else {
+        legacy::remove(|table, chain| chains.contains(&place(table, chain)))
     }
 }

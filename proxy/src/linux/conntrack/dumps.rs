@@ -41,9 +41,10 @@ impl Dumps {
         }
         wait();
         let (followers, batch) = (lock(&self.0).take().unwrap_or_default(), Vec::new());
-        match followers.is_empty() {
-            true => Role::Alone,
-            false => Role::Leader(Leader { followers, batch }),
+        if followers.is_empty() {
+            Role::Alone
+        } else {
+            Role::Leader(Leader { followers, batch })
         }
     }
 }

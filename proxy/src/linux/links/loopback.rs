@@ -83,9 +83,10 @@ impl LocalRoutes {
             let mut route = local_route(addr, INDEX);
             route.header.protocol = PROTOCOL.into();
             route.attributes.push(RouteAttribute::Priority(METRIC));
-            match add {
-                true => set_route(route, self.options(Family::of(addr))),
-                false => Request::new(0, RouteNetlinkMessage::DelRoute(route)),
+            if add {
+                set_route(route, self.options(Family::of(addr)))
+            } else {
+                Request::new(0, RouteNetlinkMessage::DelRoute(route))
             }
         }));
         let outcomes = self.channel.pipeline(&messages).await;

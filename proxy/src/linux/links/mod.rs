@@ -328,9 +328,10 @@ impl<S: Socket> Links<S> {
         let Some(addr) = addr else {
             return Ok(Intact::Whole);
         };
-        Ok(match read::is_local(&mut self.channel, addr).await? {
-            true => Intact::Whole,
-            false => Intact::NoAddress,
+        Ok(if read::is_local(&mut self.channel, addr).await? {
+            Intact::Whole
+        } else {
+            Intact::NoAddress
         })
     }
 

@@ -98,9 +98,10 @@ pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bo
 /// The message that adds (`true`) or deletes these entries.
 pub(super) fn message(table: TableId, set: &SetDef, entries: Block, add: bool) -> Message {
     let message = list(table, set, entries);
-    match add {
-        true => table.message(NLM_F_CREATE, NfTablesMessage::NewSetElement(message)),
-        false => table.message(0, NfTablesMessage::DeleteSetElement(message)),
+    if add {
+        table.message(NLM_F_CREATE, NfTablesMessage::NewSetElement(message))
+    } else {
+        table.message(0, NfTablesMessage::DeleteSetElement(message))
     }
 }
 

@@ -396,9 +396,10 @@ impl<S: Socket> Nft<S> {
 
     /// Deletes the table if it exists. It checks first, because a failed transaction makes the kernel pause.
     pub(crate) async fn delete_if_present(&mut self) -> Result<(), KernelError> {
-        match self.exists().await? {
-            true => self.delete().await,
-            false => Ok(()),
+        if self.exists().await? {
+            self.delete().await
+        } else {
+            Ok(())
         }
     }
 

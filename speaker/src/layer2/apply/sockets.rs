@@ -135,9 +135,12 @@ impl Sockets {
 }
 
 async fn listen(index: u32, socket: Arc<FrameSocket>, events: mpsc::Sender<SocketEvent>) {
-    let event = |bytes: &[u8]| match hello::has_ethertype(bytes) {
-        true => Some(SocketEvent::Hello(index, bytes.to_vec())),
-        false => Frame::parse(bytes).map(|frame| SocketEvent::Frame(index, frame)),
+    let event = |bytes: &[u8]| {
+        if hello::has_ethertype(bytes) {
+            Some(SocketEvent::Hello(index, bytes.to_vec()))
+        } else {
+            Frame::parse(bytes).map(|frame| SocketEvent::Frame(index, frame))
+        }
     };
     loop {
         match socket.recv_with(event).await {

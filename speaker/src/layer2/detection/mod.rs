@@ -136,9 +136,10 @@ impl ConflictDetection {
         if !gives_way.unwrap_or_else(|| outvoted || ownership.yields(address)) {
             return false;
         }
-        let time = match ownership.members().me() < member {
-            true => YIELD_TIME_OF_LOWER_NAME,
-            false => YIELD_TIME,
+        let time = if ownership.members().me() < member {
+            YIELD_TIME_OF_LOWER_NAME
+        } else {
+            YIELD_TIME
         };
         self.probes.yield_to(mac, address, ours.clone(), now + time);
         self.contested.add(mac, address);

@@ -205,11 +205,12 @@ impl Discovery {
         let Some(interface) = self.interfaces.get_mut(&on) else {
             return Received::default();
         };
-        self.is_stale |= match is_own {
-            true => interface
+        self.is_stale |= if is_own {
+            interface
                 .siblings_mut()
-                .heard(hello.interface, true, self.round),
-            false => interface.neighbours_mut().hello(from, hello, self.round),
+                .heard(hello.interface, true, self.round)
+        } else {
+            interface.neighbours_mut().hello(from, hello, self.round)
         };
         self.is_stale |= is_reply && !self.database.reaches_members(on);
         let replies = match &hello.kind {
@@ -266,9 +267,10 @@ impl Discovery {
 
     /// When [`Discovery::tick`] has work to do.
     pub(super) fn next_wakeup(&self) -> Duration {
-        match self.is_stale {
-            true => Duration::ZERO,
-            false => self.next_round,
+        if self.is_stale {
+            Duration::ZERO
+        } else {
+            self.next_round
         }
     }
 

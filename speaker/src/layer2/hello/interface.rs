@@ -247,9 +247,10 @@ impl Interface {
     }
 
     pub(super) fn is_cut_off(&self) -> bool {
-        match self.link.is_open {
-            true => self.behind >= CUT_OFF_ROUNDS,
-            false => self.behind >= CUT_OFF_ROUNDS_WHILE_DOWN,
+        if self.link.is_open {
+            self.behind >= CUT_OFF_ROUNDS
+        } else {
+            self.behind >= CUT_OFF_ROUNDS_WHILE_DOWN
         }
     }
 

@@ -92,13 +92,13 @@ pub(super) fn neighbours(all: &Database) -> BTreeMap<IpAddr, Neighbour> {
 /// still counts: without it, its connections would be reset.
 fn reached<'a>(interface: &Interface, all: &'a Database) -> Vec<RemoteLink<'a>> {
     let neighbours = interface.neighbours();
-    let mut links = match neighbours.is_empty() || neighbours.any_sends_hellos() {
-        true => all
-            .links()
+    let mut links = if neighbours.is_empty() || neighbours.any_sends_hellos() {
+        all.links()
             .filter(|remote| neighbours.has_met(*remote))
-            .collect(),
+            .collect()
+    } else {
         // ARP asks one member, who stands for all in the subnet.
-        false => interface.peers(all),
+        interface.peers(all)
     };
     links.retain(|remote| !remote.link.cut_off);
     links.sort_by_key(|remote| remote.link.reachability == Reachability::Down);

@@ -58,8 +58,9 @@ fn is_on_lan(standby: &Interface, net: IpNet, numbered: &[&Interface], all: &Dat
         .filter(|r| r.link.addresses.iter().any(|a| a.trunc() == net))
         .collect();
     let was_heard = |first: &&Interface| standby.siblings().has_heard(first.link().index);
-    match witnesses.is_empty() {
-        true => numbered.iter().any(was_heard),
-        false => witnesses.iter().any(|r| standby.neighbours().contains(*r)),
+    if witnesses.is_empty() {
+        numbered.iter().any(was_heard)
+    } else {
+        witnesses.iter().any(|r| standby.neighbours().contains(*r))
     }
 }

@@ -19,9 +19,12 @@ const SEEDS: std::ops::Range<u64> = 0..20;
 
 /// The members talk on LAN 0, and the clients are on LAN 1. The first `numbered` nodes have an address there.
 fn two_lans(count: usize, numbered: usize, seed: u64) -> Network {
-    let address = |n: usize| match n < numbered {
-        true => format!("192.0.2.{}/24", n + 1),
-        false => String::new(),
+    let address = |n: usize| {
+        if n < numbered {
+            format!("192.0.2.{}/24", n + 1)
+        } else {
+            String::new()
+        }
     };
     let addresses: Vec<_> = (0..count)
         .map(|n| (format!("10.0.0.{}/16", n + 1), address(n)))

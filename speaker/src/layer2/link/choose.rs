@@ -122,8 +122,9 @@ pub(crate) fn without_carrier(links: &HostSnapshot, own: Option<IpAddr>) -> Opti
     let has_it = |link: &&Link| links.addresses(link.index).any(|a| a.net.addr() == own);
     let had_it = |link: &&Link| links.subnets(link.index).any(|net| net.contains(&own));
     let mut down = links.iter().filter(|link| !link.up);
-    match links.iter().any(|link| has_it(&link)) {
-        true => down.find(has_it),
-        false => down.find(had_it),
+    if links.iter().any(|link| has_it(&link)) {
+        down.find(has_it)
+    } else {
+        down.find(had_it)
     }
 }

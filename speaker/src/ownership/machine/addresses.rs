@@ -150,9 +150,10 @@ impl Addresses {
         for addr in &dirty {
             self.review(view, out, preferences, *addr);
         }
-        let affected = match view.take_candidates_changed() {
-            true => self.placer.addresses().copied().collect(),
-            false => dirty,
+        let affected = if view.take_candidates_changed() {
+            self.placer.addresses().copied().collect()
+        } else {
+            dirty
         };
         for addr in affected {
             self.placer.find_takers(view, preferences, addr);
@@ -360,9 +361,10 @@ impl Addresses {
 
     fn count_takeover(&mut self, view: &View, addr: &IpAddr, before: Option<&Claim>) {
         if let Some(before) = before.filter(|claim| claim.node != *view.me()) {
-            match view.can_keep(&before.node, addr) {
-                true => self.takeovers.moves += 1,
-                false => self.takeovers.failovers += 1,
+            if view.can_keep(&before.node, addr) {
+                self.takeovers.moves += 1
+            } else {
+                self.takeovers.failovers += 1
             }
         }
     }
@@ -373,8 +375,9 @@ impl Addresses {
 fn handover_end(view: &View, successor: &NodeName, could_go_on: bool) -> Duration {
     let timers = view.timers();
     let multiplier = view.members().get(successor).map_or(1, Member::multiplier);
-    match could_go_on {
-        true => view.now() + timers.declare_unanswered * multiplier + timers.tail,
-        false => view.now() + timers.tail,
+    if could_go_on {
+        view.now() + timers.declare_unanswered * multiplier + timers.tail
+    } else {
+        view.now() + timers.tail
     }
 }

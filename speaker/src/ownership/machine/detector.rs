@@ -118,9 +118,12 @@ fn judge(view: &View, m: &Member, mine: u8) -> Option<Verdict> {
 
 /// When a held member's time is over. Its watchers declare it dead then; the others do so only if no notice arrives.
 fn hold_end(view: &View, m: &Member) -> Option<Duration> {
-    (m.status == Status::Held).then(|| match m.watch.is_active() {
-        true => m.hold_until,
-        false => m.hold_until + view.timers().suspect,
+    (m.status == Status::Held).then(|| {
+        if m.watch.is_active() {
+            m.hold_until
+        } else {
+            m.hold_until + view.timers().suspect
+        }
     })
 }
 

@@ -102,11 +102,12 @@ impl Heartbeats {
             .partition(|(n, _)| last.as_ref().is_none_or(|last| *n > last));
         let absent = later.len() + earlier.len();
         let (live, settled) = (view.members().known() - absent, view.is_settled());
-        let max = match settled {
-            true => MAX_PROBES_SETTLED,
-            false => absent
+        let max = if settled {
+            MAX_PROBES_SETTLED
+        } else {
+            absent
                 .div_ceil(HEARTBEATS_TO_PROBE_ALL)
-                .clamp(MAX_PROBES_SETTLED, MAX_PROBES_UNSETTLED),
+                .clamp(MAX_PROBES_SETTLED, MAX_PROBES_UNSETTLED)
         };
         let mut probes = 0;
         for (name, m) in later.into_iter().chain(earlier) {

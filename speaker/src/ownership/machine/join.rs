@@ -170,9 +170,10 @@ impl Join {
         } else {
             timers.settle_alone
         };
-        let more = match attempt.after_pause {
-            true => timers.settle_paused,
-            false => Duration::ZERO,
+        let more = if attempt.after_pause {
+            timers.settle_paused
+        } else {
+            Duration::ZERO
         };
         Some(attempt.since + wait + more)
     }

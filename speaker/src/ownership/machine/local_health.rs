@@ -36,10 +36,11 @@ impl LocalHealth {
 
     /// Whether `stall` was too short for another node to have taken this node's VIPs.
     pub(super) fn covers(&self, view: &View, stall: Duration) -> bool {
-        let granted = match view.is_settled() {
-            true => self.confirmed.max(1),
+        let granted = if view.is_settled() {
+            self.confirmed.max(1)
+        } else {
             // An unsettled node answers for nothing, so it needs no grant, only time to listen.
-            false => MAX_MULTIPLIER,
+            MAX_MULTIPLIER
         };
         view.members().known() <= 1 || stall <= view.timers().late * u32::from(granted)
     }

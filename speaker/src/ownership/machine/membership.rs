@@ -10,9 +10,10 @@ use crate::ownership::message::{Asks, Heartbeat, MemberEntry, Message, NodeName,
 
 /// Handles a message without an incarnation, which proves only that its sender is alive.
 pub(super) fn sign_of_life(view: &mut View, out: &mut Outbox, from: &NodeName) {
-    match view.members().is_alive(from) {
-        true => view.heard_from(from),
-        false => notify(view, out, from),
+    if view.members().is_alive(from) {
+        view.heard_from(from)
+    } else {
+        notify(view, out, from)
     }
 }
 
@@ -26,9 +27,10 @@ pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
         return;
     }
     // The status of a member that only answers on the LAN says that its messages do not arrive.
-    let status = match m.contact.is_lan_only() {
-        true => Status::Unknown,
-        false => m.status,
+    let status = if m.contact.is_lan_only() {
+        Status::Unknown
+    } else {
+        m.status
     };
     let you = (status, m.incarnation);
     out.send_status(view, to, you);

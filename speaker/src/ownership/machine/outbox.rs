@@ -222,8 +222,9 @@ fn claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<C
 
 /// The claims to these VIPs, or none while this node is unsettled.
 fn settled_claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<ClaimEntry> {
-    match view.is_settled() {
-        true => claims(view, addrs),
-        false => Vec::new(),
+    if view.is_settled() {
+        claims(view, addrs)
+    } else {
+        Vec::new()
     }
 }

@@ -283,9 +283,10 @@ impl Machine {
         if stall <= self.view.timers().late {
             return false;
         }
-        match self.local_health.covers(&self.view, stall) {
-            true => self.resume(stall),
-            false => self.restart(),
+        if self.local_health.covers(&self.view, stall) {
+            self.resume(stall)
+        } else {
+            self.restart()
         }
         true
     }
@@ -531,9 +532,12 @@ impl Machine {
     /// The best known claim to a VIP, if the claimant is known to answer. A claim remains after its claimant died or lost the right to
     /// announce, until another node can take the address.
     pub fn announcer(&self, addr: &IpAddr) -> Option<&Claim> {
-        self.owner(addr).filter(|c| match c.node == *self.me() {
-            true => self.announces(addr),
-            false => self.view.can_keep(&c.node, addr),
+        self.owner(addr).filter(|c| {
+            if c.node == *self.me() {
+                self.announces(addr)
+            } else {
+                self.view.can_keep(&c.node, addr)
+            }
         })
     }
 

@@ -106,9 +106,10 @@ impl Watch {
         let (at, verdict) = match &self.suspicion {
             None => (after(timers.suspect), Verdict::Suspect),
             Some(s) => {
-                let silence = match s.confirmations >= s.asked.min(2) {
-                    true => timers.declare,
-                    false => timers.declare_unanswered,
+                let silence = if s.confirmations >= s.asked.min(2) {
+                    timers.declare
+                } else {
+                    timers.declare_unanswered
                 };
                 let verdict = if s.has_kernel_answered {
                     Verdict::Hold

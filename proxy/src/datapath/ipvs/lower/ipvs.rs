@@ -92,12 +92,13 @@ pub(super) fn may_persist((_, port, protocol): FrontKey) -> bool {
 /// Builds the virtual server for an IP, port and protocol.
 pub fn ordinary(key: FrontKey, scheduler: Scheduler, persistence: Option<u32>) -> VirtualServer {
     let server = |affinity| transient(address_id(key), scheduler, affinity);
-    match may_persist(key) {
-        true => VirtualServer {
+    if may_persist(key) {
+        VirtualServer {
             persistence,
             ..server(false)
-        },
-        false => server(persistence.is_some()),
+        }
+    } else {
+        server(persistence.is_some())
     }
 }
 
@@ -161,9 +162,10 @@ pub fn weighed(mut reals: Arc<Reals>, server: &VirtualServer) -> Arc<Reals> {
     }
     let sum: u64 = weights(&reals).sum();
     // Each real server gets at least one slot.
-    let spare = match differ(&reals) {
-        true => SH_TABLE_SLOTS.saturating_sub(reals.len() as u64),
-        false => 0,
+    let spare = if differ(&reals) {
+        SH_TABLE_SLOTS.saturating_sub(reals.len() as u64)
+    } else {
+        0
     };
     let mut so_far = 0;
     let all = Arc::make_mut(&mut reals).iter_mut();

@@ -183,9 +183,10 @@ impl Lowered {
 
     /// The scheduler of Services that name none: the configured one, or round robin if the kernel lacks that.
     pub fn usual(&self) -> Scheduler {
-        match self.lacking.contains(self.configured.name) {
-            true => Scheduler::ROUND_ROBIN,
-            false => self.configured,
+        if self.lacking.contains(self.configured.name) {
+            Scheduler::ROUND_ROBIN
+        } else {
+            self.configured
         }
     }
 

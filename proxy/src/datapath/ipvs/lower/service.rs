@@ -332,9 +332,10 @@ impl ServiceBuilder<'_> {
                 let reals = real_servers(plan, targets, policy, drains, may_idle);
                 let stay = may_idle.then(|| staying(plan, port, targets, drains, &reals));
                 let stay = stay.unwrap_or_default();
-                let stay = match stay.is_empty() {
-                    true => Arc::clone(&ipvs::NO_ENDPOINTS),
-                    false => Arc::new(stay),
+                let stay = if stay.is_empty() {
+                    Arc::clone(&ipvs::NO_ENDPOINTS)
+                } else {
+                    Arc::new(stay)
                 };
                 (Arc::new(shrunk(reals)), stay)
             });
@@ -421,9 +422,12 @@ fn staying(
     reals: &Reals,
 ) -> BTreeSet<SocketAddr> {
     let set = plan.backends.get(targets.set).into_iter().flatten();
-    let present = set.filter(|backend| match drains {
-        true => backend.cluster.weight.or(backend.local.weight).is_some(),
-        false => backend.keeps_flows_of(port),
+    let present = set.filter(|backend| {
+        if drains {
+            backend.cluster.weight.or(backend.local.weight).is_some()
+        } else {
+            backend.keeps_flows_of(port)
+        }
     });
     let present = present.map(|b| targets.numbers.resolve(b.addr));
     present.filter(|addr| !reals.contains_key(addr)).collect()
