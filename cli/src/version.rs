@@ -33,6 +33,8 @@ pub(crate) struct VersionArgs {
 #[derive(Debug, Default, Serialize)]
 struct Versions {
     client: &'static str,
+    /// The Git commit from which `hack/binary` built the client.
+    commit: Option<&'static str>,
     controller: Option<String>,
     /// The names of the nodes, by their version.
     nodes: BTreeMap<String, Vec<String>>,
@@ -41,6 +43,7 @@ struct Versions {
 pub(crate) fn main(args: &VersionArgs) -> Result<(), Error> {
     let mut versions = Versions {
         client: env!("CARGO_PKG_VERSION"),
+        commit: option_env!("FERROLB_COMMIT").filter(|commit| !commit.is_empty()),
         ..Versions::default()
     };
     if args.target.names_cluster() {
@@ -58,6 +61,7 @@ pub(crate) fn main(args: &VersionArgs) -> Result<(), Error> {
 
 fn text(versions: &Versions) -> String {
     let mut text = format!("Client:     {}\n", versions.client);
+    text += &format!("Commit:     {}\n", versions.commit.unwrap_or("unknown"));
     if let Some(version) = &versions.controller {
         text += &format!("Controller: {}\n", harmless(version));
     }
