@@ -8,6 +8,7 @@ mod socket;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::{IpAddr, UdpSocket};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -137,11 +138,11 @@ impl Sessions {
             watched.session.configure(settings.profile);
             if watched.sender.is_err() {
                 let (family, is_multihop) = kind(peer, settings);
-                let listening = if self.listeners.contains_key(&(family, is_multihop)) {
-                    Ok(())
-                } else {
-                    Listener::open(family, is_multihop)
-                        .map(|new| _ = self.listeners.insert((family, is_multihop), new))
+                let listening = match self.listeners.entry((family, is_multihop)) {
+                    Entry::Occupied(_) => Ok(()),
+                    Entry::Vacant(entry) => {
+                        Listener::open(family, is_multihop).map(|new| _ = entry.insert(new))
+                    }
                 };
                 let port = socket::port(is_multihop);
                 let listening = listening.map_err(|error| {
