@@ -40,9 +40,8 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
     let list = async |group: &str, kind: &str| {
         let right = format!("list {}s.{group}", kind.to_lowercase());
         let right = right.trim_end_matches('.').to_owned();
-        let listed = follow::api(client, group, kind, None)
-            .list(&ListParams::default())
-            .await;
+        let api = follow::api(client, &format!("{group}/v1"), kind, "");
+        let listed = api.list(&ListParams::default()).await;
         listed.map_err(failed(right))
     };
     let config = async |namespace: &str, name: &str| {
@@ -71,9 +70,9 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
         .collect();
     let definitions = follow::api(
         client,
-        "apiextensions.k8s.io",
+        "apiextensions.k8s.io/v1",
         "CustomResourceDefinition",
-        None,
+        "",
     );
     for definition in ferrolb_api::crd::definition::all() {
         let name = definition["metadata"]["name"].as_str().unwrap_or_default();

@@ -17,7 +17,7 @@ use super::plan::{Change, Goal, Side, Step};
 use super::session::{Session, SessionArgs};
 use crate::explain::run_on_node;
 use crate::survey;
-use crate::survey::facts::Survey;
+use crate::survey::facts::{Survey, reassigned};
 use crate::survey::workload::{self, Workload};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -112,13 +112,12 @@ impl<'a> Cluster<'a> {
     }
 
     fn api(&self, kind: &str, namespace: &str) -> Api<DynamicObject> {
-        let group = match kind {
-            "DaemonSet" | "Deployment" => "apps",
-            "ValidatingWebhookConfiguration" => "admissionregistration.k8s.io",
-            _ => "",
+        let version = match kind {
+            "DaemonSet" | "Deployment" => "apps/v1",
+            "ValidatingWebhookConfiguration" => "admissionregistration.k8s.io/v1",
+            _ => "v1",
         };
-        let namespace = Some(namespace).filter(|name| !name.is_empty());
-        follow::api(&self.connection.client, group, kind, namespace)
+        follow::api(&self.connection.client, version, kind, namespace)
     }
 
     async fn patch(&self, Change { kind, key, patch }: &Change) -> Result<(), String> {
@@ -279,8 +278,8 @@ impl<'a> Cluster<'a> {
             }
             Goal::Allocation(class) => {
                 let now = survey::take(self.connection, &self.survey.pool_namespace).await;
-                let mut foreign = now.map_err(|error| error.to_string())?.foreign.into_iter();
-                let contested = foreign.find(|one| !one.is_kept && one.class == *class);
+                let now = now.map_err(|error| error.to_string())?;
+                let contested = reassigned(&now, class.as_deref()).next();
                 contested.map_or(Ok(()), |one| {
                     Err(format!(
                         "Service {} still has the status that {} wrote: stop that controller",

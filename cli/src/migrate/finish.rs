@@ -11,11 +11,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use ferrolb_node::coexist::follow;
 use ferrolb_source::cluster::access::Connection;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 
-use self::object::{Object, REMOVABLE, SAVED, api};
+use self::object::{Object, REMOVABLE, SAVED};
 use self::plan::{Plan, Step};
 use super::cluster::within;
 use super::session::{Session, SessionArgs, confirm, say};
@@ -124,9 +125,10 @@ async fn list(
             records.fields(&format!("metadata.namespace!={namespace}")),
         ];
     }
+    let api = follow::api(&connection.client, version, kind, "");
     let mut found = Vec::new();
     for query in queries {
-        match api(connection, version, kind, "").list(&query).await {
+        match api.list(&query).await {
             Ok(list) => found.extend(list.iter().map(|o| Object::new(version, kind, json!(o)))),
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             Err(error) => return Err(failed(connection, &error, &format!("list {kind}"))),
@@ -151,7 +153,8 @@ fn save(path: &Path, backup: &Value) -> io::Result<()> {
 /// Patches an object, or deletes it and waits until it is gone.
 async fn execute(connection: &Connection, step: &Step, limit: Duration) -> Result<(), String> {
     let Step { object, patch } = step;
-    let api = api(connection, object.version, object.kind, &object.namespace);
+    let client = &connection.client;
+    let api = follow::api(client, object.version, object.kind, &object.namespace);
     let refused = |verb, error| failed(connection, &error, &format!("{verb} {object}")).to_string();
     if let Some((_, patch)) = patch {
         let (params, patch) = (PatchParams::default(), Patch::Merge(patch));

@@ -72,6 +72,11 @@ pub(super) fn step(title: impl Into<String>, changes: Vec<Change>, goal: Goal) -
     }
 }
 
+/// A step that is complete as soon as its changes are applied.
+pub(super) fn immediate(title: impl Into<String>, changes: Vec<Change>) -> Step {
+    step(title, changes, Goal::Workloads(Vec::new()))
+}
+
 /// Builds the step towards `to`, with the step in the opposite direction as its rollback.
 fn reversible(to: Side, step_to: impl Fn(Side) -> Step) -> Step {
     let from = match to {
@@ -254,17 +259,15 @@ fn by_node(
             .nodes
             .iter()
             .map(|node| label_node(&node.name, json!({label: "true"})));
-        steps.push(step(
+        steps.push(immediate(
             format!("Label the nodes with {label}"),
             labels.collect(),
-            Goal::Workloads(Vec::new()),
         ));
     }
     let restrictions = sets.iter().map(|set| restrict(set, label, true)).collect();
-    steps.push(step(
+    steps.push(immediate(
         format!("Let {what} run only on the nodes with {label}"),
         restrictions,
-        Goal::Workloads(Vec::new()),
     ));
     for node in survey.nodes.iter().map(|node| &node.name) {
         steps.push(reversible(to, |side| {
@@ -397,8 +400,7 @@ fn webhooks(survey: &Survey, to: Side) -> Option<Step> {
         "Turn MetalLB's webhook {}",
         if is_off { "off" } else { "on" }
     );
-    Some(step(title, changes.collect(), Goal::Workloads(Vec::new())))
-        .filter(|step| !step.changes.is_empty())
+    Some(immediate(title, changes.collect())).filter(|step| !step.changes.is_empty())
 }
 
 /// Hides the webhooks' Services from the proxies, or undoes that. Without MetalLB's controller they have no endpoints, which the status
@@ -417,14 +419,13 @@ fn webhook_services(survey: &Survey, to: Side) -> Vec<Step> {
         .map(|(key, _)| {
             let title = format!("{verb} serving the webhook's Service {key}");
             let patch = json!({"metadata": {"labels": {PROXY_NAME_LABEL: label}}});
-            step(
+            immediate(
                 title,
                 vec![Change {
                     kind: "Service",
                     key,
                     patch,
                 }],
-                Goal::Workloads(Vec::new()),
             )
         });
     steps.collect()
@@ -449,7 +450,7 @@ fn kubeadm(survey: &Survey, to: Side) -> Option<Step> {
         key: ObjectKey::new("kube-system", "kubeadm-config"),
         patch,
     };
-    (after != *before).then(|| step(title, vec![change], Goal::Workloads(Vec::new())))
+    (after != *before).then(|| immediate(title, vec![change]))
 }
 
 fn remove_labels<'a>(survey: &Survey, before: impl Iterator<Item = &'a Step>) -> Option<Step> {
@@ -464,11 +465,6 @@ fn remove_labels<'a>(survey: &Survey, before: impl Iterator<Item = &'a Step>) ->
             json!({KUBE_PROXY_LABEL: null, SPEAKER_LABEL: null}),
         )
     });
-    (gets_labels || has_labels).then(|| {
-        step(
-            "Remove ferrolb's labels from the nodes",
-            changes.collect(),
-            Goal::Workloads(Vec::new()),
-        )
-    })
+    (gets_labels || has_labels)
+        .then(|| immediate("Remove ferrolb's labels from the nodes", changes.collect()))
 }

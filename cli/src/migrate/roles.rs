@@ -12,10 +12,10 @@ use ferrolb_node::internal::roles::{
 use serde_json::json;
 
 use super::inspect::Inspection;
-use super::plan::{Change, Goal, Side, Step, plan, step};
+use super::plan::{Change, Goal, Side, Step, immediate, plan, step};
 use crate::args::Proxy;
 use crate::survey::distribution::Distribution;
-use crate::survey::facts::{Survey, running, workloads};
+use crate::survey::facts::{Survey, reassigned, running, workloads};
 use crate::survey::judge::STOP_SERVICE_LB;
 use crate::survey::workload::{METALLB, Program};
 
@@ -183,9 +183,7 @@ impl<'a> Planner<'a> {
             self.assign(&[PROXY], Some(Holder::Fallback));
             let start = self.survey.distribution.start();
             let title = format!("Start kube-proxy yourself, unless it is running: {start}");
-            self.migration
-                .steps
-                .push(step(&title, Vec::new(), Goal::Workloads(Vec::new())));
+            self.migration.steps.push(immediate(&title, Vec::new()));
             self.await_proxies(Side::Others, "kube-proxy");
             if self.nodes.len() == self.survey.nodes.len() {
                 self.assign(&[PROXY, DATAPATH], None);
@@ -202,8 +200,7 @@ impl<'a> Planner<'a> {
     }
 
     fn await_foreign_services(&mut self) {
-        let mut foreign = self.survey.foreign.iter();
-        if foreign.any(|one| !one.is_kept && one.class.as_deref() == self.class) {
+        if reassigned(self.survey, self.class).next().is_some() {
             let assigned = Goal::Allocation(self.class.map(str::to_owned));
             self.migration.steps.extend([
                 step("Wait until the new IPs are assigned", Vec::new(), assigned),
@@ -257,9 +254,7 @@ impl<'a> Planner<'a> {
         );
         let (kind, patch) = ("ConfigMap", json!({"data": entries}));
         let changes = vec![Change { kind, key, patch }];
-        self.migration
-            .steps
-            .push(step(title, changes, Goal::Workloads(Vec::new())));
+        self.migration.steps.push(immediate(title, changes));
         true
     }
 }

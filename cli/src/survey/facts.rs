@@ -144,3 +144,12 @@ pub(crate) fn running<'a>(survey: &'a Survey, programs: &[Program]) -> Vec<&'a W
     let runs = |w: &&Workload| w.pods > 0 && programs.contains(&w.program);
     survey.workloads.iter().filter(runs).collect()
 }
+
+/// The Services of a class whose load-balancer IPs a takeover changes.
+pub(crate) fn reassigned<'a>(
+    survey: &'a Survey,
+    class: Option<&'a str>,
+) -> impl Iterator<Item = &'a ForeignStatus> {
+    let foreign = survey.foreign.iter();
+    foreign.filter(move |one| !one.is_kept && one.class.as_deref() == class)
+}

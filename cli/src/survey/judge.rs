@@ -4,7 +4,7 @@ use ferrolb_node::internal::roles::{Holder, Record};
 use ferrolb_node::internal::status::{Agent, ClusterNode};
 
 use super::distribution::Distribution;
-use super::facts::{Survey, running, workloads};
+use super::facts::{Survey, reassigned, running, workloads};
 use super::workload::{METALLB, Program, STATIC_POD, Workload};
 use super::{external_ips, losses, settings};
 use crate::steps::{CheckStep, Mark, step};
@@ -43,10 +43,6 @@ fn replacement(survey: &Survey) -> [CheckStep; 2] {
 
 /// Whether ferrolb can be installed now. `is_proxy`: it is to replace kube-proxy.
 pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Vec<CheckStep> {
-    let mut definitions = definitions(survey);
-    if definitions.mark == Mark::Fault {
-        definitions.mark = Mark::Warning;
-    }
     let mut steps = vec![alone(survey), webhook(survey), proxy(survey, is_proxy)];
     steps.extend(replacement(survey).into_iter().filter(|_| is_proxy));
     steps.push(external_ips::check(survey, is_proxy));
@@ -54,7 +50,8 @@ pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Ve
     if workloads(survey, &METALLB).next().is_some() && running(survey, &METALLB).is_empty() {
         steps.extend(losses::check(survey, class));
     }
-    steps.extend([losses::announcers(survey, Mark::Warning), definitions]);
+    steps.push(losses::announcers(survey, Mark::Warning));
+    steps.push(definitions(survey, Mark::Warning));
     steps
 }
 
@@ -62,7 +59,7 @@ pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Ve
 pub(crate) fn after(survey: &Survey) -> Vec<CheckStep> {
     let is_proxy = running(survey, &[Program::Announcer]).is_empty();
     let mut steps = vec![
-        definitions(survey),
+        definitions(survey, Mark::Fault),
         ready(survey, "the controllers are ready", &[Program::Controller]),
         ready(
             survey,
@@ -112,7 +109,10 @@ pub(crate) fn takeover(
     class: Option<&str>,
     replaces_proxy: bool,
 ) -> Vec<CheckStep> {
-    let mut steps = vec![definitions(survey), losses::announcers(survey, Mark::Fault)];
+    let mut steps = vec![
+        definitions(survey, Mark::Fault),
+        losses::announcers(survey, Mark::Fault),
+    ];
     if !running(survey, &METALLB).is_empty() {
         steps.extend(losses::check(survey, class));
     }
@@ -134,9 +134,7 @@ pub(crate) fn takeover(
 
 /// Warns of each Service whose load-balancer IPs a takeover changes, and of annotations that lose their effect.
 fn changed_services(survey: &Survey, class: Option<&str>) -> [CheckStep; 2] {
-    let foreign = survey.foreign.iter();
-    let changed = foreign.filter(|one| !one.is_kept && one.class.as_deref() == class);
-    let mut changed = Vec::from_iter(changed.map(|one| {
+    let mut changed = Vec::from_iter(reassigned(survey, class).map(|one| {
         let ips = one.ingress.join(", ");
         format!(
             "Service {} would lose {ips}, which {} assigned",
@@ -177,12 +175,12 @@ fn record(survey: &Survey) -> CheckStep {
     step(title, Mark::Warning, says)
 }
 
-fn definitions(survey: &Survey) -> CheckStep {
+fn definitions(survey: &Survey, mark: Mark) -> CheckStep {
     let missing = survey.undefined.join(", ");
     let fault = (!missing.is_empty()).then(|| {
         format!("the cluster lacks {missing}: install the chart, or apply those from the output of `ferrolb crds`")
     });
-    step("the definitions are installed", Mark::Fault, fault)
+    step("the definitions are installed", mark, fault)
 }
 
 fn ready(survey: &Survey, title: &'static str, programs: &[Program]) -> CheckStep {
@@ -214,10 +212,7 @@ fn alone(survey: &Survey) -> CheckStep {
         w.program == Program::ServiceLb || w.key.namespace() == survey.pool_namespace
     };
     if coexists(survey) && others.iter().all(is_followed) {
-        let foreign = survey
-            .foreign
-            .iter()
-            .find(|one| !one.is_kept && one.class.is_none());
+        let foreign = reassigned(survey, None).next();
         let other = others.first().map(ToString::to_string);
         let says = other.or(foreign.map(|one| one.manager.clone())).map(|other| {
             format!("{other} manages Services, so ferrolb leaves their IPs unchanged. {HOW_TO_REPLACE}")
@@ -347,14 +342,7 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
         stays_away,
         settings,
         external_ips::check(survey, true),
-        CheckStep {
-            mark: if survey.undefined.is_empty() {
-                Mark::Good
-            } else {
-                Mark::Warning
-            },
-            ..definitions(survey)
-        },
+        definitions(survey, Mark::Warning),
     ]);
     steps
 }

@@ -30,7 +30,7 @@ pub(super) async fn has_no_proxy(client: &Client, namespace: &str) -> Result<boo
 
 /// Whether the API server's ClusterIP accepts connections from this node.
 pub(super) async fn serves_cluster_ips(client: &Client) -> Result<bool, String> {
-    let services = follow::api(client, "", "Service", Some("default"));
+    let services = follow::api(client, "v1", "Service", "default");
     let named = ListParams::default().fields("metadata.name=kubernetes");
     let services = services.list(&named).await;
     let services = services.map_err(|error| refusal(&error, "list services").to_string())?;

@@ -44,14 +44,14 @@ pub fn workloads(
     namespace: &str,
     name: Option<&str>,
 ) -> Followed<Workload> {
-    let api = api(client, "apps", kind, Some(namespace));
+    let api = api(client, "apps/v1", kind, namespace);
     let read = move |object: &DynamicObject| workload::read(kind, object);
     follow(api, named(name), Permission::Required, read)
 }
 
 /// Watches the DaemonSets in MetalLB's namespace. Deleting that namespace deletes ferrolb's Role there, and must not stop the proxy.
 pub(super) fn speakers(client: &Client, namespace: &str) -> Followed<Workload> {
-    let api = api(client, "apps", "DaemonSet", Some(namespace));
+    let api = api(client, "apps/v1", "DaemonSet", namespace);
     let read = |object: &DynamicObject| workload::read("DaemonSet", object);
     follow(api, named(None), Permission::Optional, read)
 }
@@ -68,12 +68,12 @@ pub fn record(client: &Client, namespace: &str) -> Followed<Record> {
         }
         Some(last.get_or_insert(record).clone())
     };
-    let api = api(client, "", "ConfigMap", Some(namespace));
+    let api = api(client, "v1", "ConfigMap", namespace);
     follow(api, named(Some(CONFIG_MAP)), Permission::Optional, read)
 }
 
 pub(super) fn own_node(client: &Client, name: &str) -> Followed<OwnNode> {
-    let api = api(client, "", "Node", None);
+    let api = api(client, "v1", "Node", "");
     follow(api, named(Some(name)), Permission::Required, |node| {
         Some(OwnNode {
             uid: node.uid()?,
@@ -86,21 +86,17 @@ pub(super) fn own_node(client: &Client, name: &str) -> Followed<OwnNode> {
 /// Watches the kube-proxy settings of the k3s or RKE2 servers.
 pub(super) fn servers(client: &Client) -> Followed<BuiltIn> {
     let config = named(None).labels("node-role.kubernetes.io/control-plane");
-    let api = api(client, "", "Node", None);
+    let api = api(client, "v1", "Node", "");
     follow(api, config, Permission::Required, BuiltIn::of)
 }
 
-/// An untyped API for a `v1` kind. Typed APIs would add their decoders to the binary.
-pub fn api(
-    client: &Client,
-    group: &str,
-    kind: &str,
-    namespace: Option<&str>,
-) -> Api<DynamicObject> {
-    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
+/// An untyped API for a kind. An empty `namespace` means the whole cluster. Typed APIs would add their decoders to the binary.
+pub fn api(client: &Client, api_version: &str, kind: &str, namespace: &str) -> Api<DynamicObject> {
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
     match namespace {
-        Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
-        None => Api::all_with(client.clone(), &resource),
+        "" => Api::all_with(client.clone(), &resource),
+        _ => Api::namespaced_with(client.clone(), namespace, &resource),
     }
 }
 

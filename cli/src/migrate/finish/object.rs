@@ -4,10 +4,7 @@
 
 use std::fmt;
 
-use ferrolb_source::cluster::access::Connection;
 use k8s_openapi::ByteString;
-use kube::Api;
-use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -45,21 +42,6 @@ const NAMES: &str = "metallb frr- memberlist webhook-serv -monitor-service kube-
 /// The length of a gzip header without optional fields (RFC 1952), which is what Helm writes.
 const GZIP_HEADER: usize = 10;
 const MAX_RELEASE_BYTES: usize = 64 << 20;
-
-/// An untyped API for a kind. An empty `namespace` means the whole cluster.
-pub(super) fn api(
-    to: &Connection,
-    version: &str,
-    kind: &str,
-    namespace: &str,
-) -> Api<DynamicObject> {
-    let (group, version) = version.split_once('/').unwrap_or(("", version));
-    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
-    match namespace {
-        "" => Api::all_with(to.client.clone(), &resource),
-        _ => Api::namespaced_with(to.client.clone(), namespace, &resource),
-    }
-}
 
 /// The elements of an array, or none for any other value.
 pub(super) fn items(array: &Value) -> std::slice::Iter<'_, Value> {
