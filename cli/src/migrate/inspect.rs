@@ -117,7 +117,7 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
         found.has_own_rules = matches!(leftover_table().await, Ok(Some(_)));
         found.reachable = reachable(&args.targets).await;
         match args.proxy {
-            Some(proxy) if !found.is_proxy => found.check_host(proxy).await,
+            Some(proxy) if !found.is_proxy => check_host(&mut found, proxy).await,
             Some(proxy @ (Proxy::Ipvs | Proxy::Nftables)) if proxy.mode().name() != node.proxy => {
                 let fault = "a migration does not change the datapath: use the chart's value `proxy` for that";
                 found.faults.push(format!("ferrolb already serves with {}, and {fault}", node.proxy));
@@ -128,22 +128,21 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
     print(&serde_json::to_vec(&found).map_err(Error::failed)?)
 }
 
-impl Inspection {
-    async fn check_host(&mut self, proxy: Proxy) {
-        let rules = async { KubeProxy::open()?.find().await };
-        self.has_kube_proxy = rules.await.is_ok_and(|rules| !rules.is_empty());
-        let (steps, choice) = check::host(proxy).await;
-        self.datapath = choice.map(|choice| choice.name().to_owned());
-        self.datapath_reason = choice.and_then(|choice| choice.reason).map(str::to_owned);
-        for step in steps {
-            match step.mark {
-                Mark::Fault if choice.is_none() && proxy == Proxy::Auto => {
-                    self.no_datapath = Some(step.says)
-                }
-                Mark::Fault => self.faults.push(step.says),
-                Mark::Warning if step.title == check::FIREWALL => self.firewall = Some(step.says),
-                _ => {}
+/// Adds the results of `ferrolb check` for a datapath.
+async fn check_host(found: &mut Inspection, proxy: Proxy) {
+    let rules = async { KubeProxy::open()?.find().await };
+    found.has_kube_proxy = rules.await.is_ok_and(|rules| !rules.is_empty());
+    let (steps, choice) = check::host(proxy).await;
+    found.datapath = choice.map(|choice| choice.name().to_owned());
+    found.datapath_reason = choice.and_then(|choice| choice.reason).map(str::to_owned);
+    for step in steps {
+        match step.mark {
+            Mark::Fault if choice.is_none() && proxy == Proxy::Auto => {
+                found.no_datapath = Some(step.says)
             }
+            Mark::Fault => found.faults.push(step.says),
+            Mark::Warning if step.title == check::FIREWALL => found.firewall = Some(step.says),
+            _ => {}
         }
     }
 }

@@ -19,11 +19,11 @@ use crate::{api, survey};
 pub(super) struct SessionArgs {
     /// Path to the kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
-    kubeconfig: Option<Option<PathBuf>>,
+    pub(super) kubeconfig: Option<Option<PathBuf>>,
 
     /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME")]
-    context: Option<String>,
+    pub(super) context: Option<String>,
 
     /// Headless Service that selects the agent pods
     #[arg(long, value_name = "NAMESPACE/NAME", default_value = ferrolb_node::config::DEFAULT_AGENTS, value_parser = service_key)]

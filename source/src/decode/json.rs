@@ -66,7 +66,7 @@ pub(crate) struct Metadata {
     annotations: Option<BTreeMap<String, Option<String>>>,
     creation_timestamp: Option<String>,
     deletion_timestamp: Option<String>,
-    pub(super) managed_fields: Option<Vec<ManagedFields>>,
+    managed_fields: Option<Vec<ManagedFields>>,
 }
 
 impl Metadata {
@@ -78,6 +78,10 @@ impl Metadata {
 
     pub(super) fn resource_version(&self) -> Option<String> {
         self.resource_version.as_str().map(str::to_owned)
+    }
+
+    pub(super) fn managed_fields(&mut self) -> Vec<ManagedFields> {
+        self.managed_fields.take().unwrap_or_default()
     }
 
     pub(crate) fn uid(&mut self) -> String {

@@ -26,7 +26,7 @@ pub(crate) struct Served {
 pub(crate) fn service<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
     let mut raw = ObjectJson::deserialize(from)?;
     let identity = identity(raw.metadata.as_ref());
-    let managers = raw.metadata.as_mut().and_then(|m| m.managed_fields.take());
+    let managers = raw.metadata.as_mut().map(Metadata::managed_fields);
     let mut served = served(identity, |key| service::decode(raw, key));
     if let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut served.decoded
         && let Object::Service(service) = &mut **object

@@ -156,7 +156,8 @@ async fn tcp_and_udp_share_the_address_that_both_ask_for() {
 async fn a_service_that_becomes_plain_loses_address_and_annotation_and_another_may_have_it() {
     let harness = Harness::new(pools(), vec![service("a/1")]).start().await;
     harness.reported();
-    harness.apply(service("a/1").cluster_only()).await;
+    let plain = service("a/1").cluster_only().cluster_ip("10.96.0.9");
+    harness.apply(plain).await;
     assert_eq!(harness.server().shows("a/1"), "");
     assert_eq!(harness.server().noted("a/1"), None);
     assert_eq!(
