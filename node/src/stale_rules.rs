@@ -22,6 +22,8 @@ const THIRD_PROXY_INTERVAL: Duration = Duration::from_secs(15);
 /// How many consecutive health checks of the other proxy must agree. kube-proxy syncs its two IP families one after the other, and may
 /// restart.
 const MIN_EQUAL_ANSWERS: u32 = 3;
+/// For how many health checks a proxy may be silent before the agent logs its absence. `ferrolb migrate undo` restarts kube-proxy.
+const RESTART_POLLS: u32 = 30;
 
 /// The other proxy of a node on which ferrolb is not the proxy.
 pub(crate) struct OtherProxy {
@@ -48,7 +50,7 @@ pub(crate) fn api_service() -> Option<SocketAddr> {
 /// Polls the other proxy, removes ferrolb's rules once it serves, and reports its absence.
 pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>>) {
     let (mut last, mut equal, mut has_answered) = (Health::Silent, 0_u32, false);
-    let mut has_own_rules = true;
+    let (mut has_own_rules, mut logged) = (true, None);
     loop {
         has_own_rules = has_own_rules && other_proxy::has_own_rules().await;
         let health = other_proxy::health(other.healthz, has_own_rules).await;
@@ -68,10 +70,12 @@ pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>
                     other.absence(has_own_rules, has_answered).await
                 }
             };
+            let may_restart = has_answered && health == Health::Silent && equal < RESTART_POLLS;
+            if logged != problem && !may_restart {
+                problem.iter().for_each(|problem| warn!("{problem}"));
+                logged.clone_from(&problem);
+            }
             if *tell.borrow() != problem {
-                if let Some(problem) = &problem {
-                    warn!("{problem}");
-                }
                 tell.send_replace(problem);
             }
             if !has_answered && tell.borrow().is_none() {

@@ -531,10 +531,10 @@ fn nftables_only_the_record_hands_a_node_to_a_built_in_kube_proxy_whose_silence_
     // The agent starts while kube-proxy is down.
     end(proxy);
     restart(&mut cluster);
-    shows(&cluster, "problems", "has no service proxy");
+    shows(&cluster, "proxy", "none");
     annotate(r#"k3s.io/node-args=["server"]"#);
     restart(&mut cluster);
-    shows(&cluster, "problems", "has no service proxy");
+    shows(&cluster, "proxy", "none");
 
     // The manual of 0.2.0 replaces the kube-proxy of k3s without `ferrolb migrate`.
     annotate(r#"k3s.io/node-args=["server","--disable-kube-proxy","true"]"#);

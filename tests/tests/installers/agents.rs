@@ -38,7 +38,12 @@ pub(crate) fn with_clean_logs(site: &Site, action: impl FnOnce()) {
     for line in lines.iter().filter(|line| line.contains("WARN")) {
         println!("   {line}");
     }
-    let forbidden = ["ERROR", "migrate clean", "ferrolb cleanup"];
+    let forbidden = [
+        "ERROR",
+        "migrate clean",
+        "ferrolb cleanup",
+        "Start kube-proxy",
+    ];
     lines.retain(|line| forbidden.iter().any(|text| line.contains(text)));
     assert!(lines.is_empty(), "ferrolb logged:\n{}", lines.join("\n"));
 }
