@@ -34,7 +34,7 @@ impl Backoff {
         self
     }
 
-    /// The wait after this many consecutive failures; zero if there were none. `chance` is a random number; 0 adds no jitter.
+    /// The retry delay after `failures` consecutive failures; zero for none. `chance` is a random number; 0 adds no jitter.
     pub fn after(&self, failures: u32, chance: u64) -> Duration {
         let Some(steps) = failures.checked_sub(1) else {
             return Duration::ZERO;
@@ -47,7 +47,7 @@ impl Backoff {
         wait.saturating_add(Duration::from_nanos(more))
     }
 
-    /// Counts a failure and returns the wait that follows it: see [`Backoff::after`].
+    /// Counts a failure and returns the delay before the next retry: see [`Backoff::after`].
     pub fn next(&mut self, chance: u64) -> Duration {
         self.failures = self.failures.saturating_add(1);
         self.after(self.failures, chance)
@@ -58,7 +58,7 @@ impl Backoff {
         self.failures
     }
 
-    /// Records a success: the next wait is the first one again.
+    /// Records a success, which resets the retry delay to `base`.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

@@ -50,7 +50,7 @@ impl Change {
     }
 }
 
-/// Changes that take effect together. Unchanged objects are never included.
+/// Object changes that take effect together. Unchanged objects are never included.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Batch {
     /// The changes, in an order in which they can be applied one by one.

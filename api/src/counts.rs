@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// Decrements the count of `key`, if it has one. Returns whether that removed the last reference.
+/// Decrements the count of `key`, if it has one. Returns true if the count reached zero.
 pub fn uncount<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) -> bool {
     match counts.get_mut(key) {
         Some(n) if *n > 1 => {

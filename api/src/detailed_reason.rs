@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::reason::Reason;
 
-/// Why something is in its current state. Serialized and displayed as one CamelCase word.
+/// Why a Service, VIP, node or endpoint is in its current state. Serialized and displayed as one CamelCase word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DetailedReason {
     /// The node withholds its BGP route, because a node that serves the VIP better announces it.
@@ -22,7 +22,7 @@ pub enum DetailedReason {
 }
 
 impl DetailedReason {
-    /// The reason to report to readers that do not know this one.
+    /// The substitute reason for older ferrolb versions that cannot parse this reason.
     pub fn fallback(self) -> Reason {
         match self {
             Self::BetterNode => Reason::EndpointElsewhere,
@@ -30,7 +30,7 @@ impl DetailedReason {
         }
     }
 
-    /// The value of a `detailedReason` field: `None` if the fallback is exact.
+    /// The value of a `detailedReason` field: `None` if a basic `Reason` is already exact.
     pub fn detail(self) -> Option<Self> {
         (!matches!(self, Self::Basic(_))).then_some(self)
     }

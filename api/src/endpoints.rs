@@ -68,13 +68,13 @@ impl EndpointIndex {
         from.take_while(|(slice, _)| is_named_after(slice, service))
     }
 
-    /// The first slice of each Service of the same name in another namespace.
+    /// The first EndpointSlice of each Service that has the same name as `service` in another namespace.
     pub fn elsewhere(&self, service: &ObjectKey) -> impl Iterator<Item = &EndpointSlice> {
         let others = elsewhere(&self.services, service);
         others.filter_map(|(_, slices)| slices.first().map(AsRef::as_ref))
     }
 
-    /// All slices.
+    /// All EndpointSlices.
     pub fn all(&self) -> impl Iterator<Item = &EndpointSlice> {
         self.services.values().flatten().map(AsRef::as_ref)
     }

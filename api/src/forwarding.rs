@@ -1,5 +1,5 @@
-//! Direct forwarding (docs/direct-forwarding.md): the setting, what the speaker tells the proxy about the LANs, and what the proxy
-//! reports.
+//! Types for direct forwarding (DSR; docs/direct-forwarding.md): the forwarding mode, the LAN topology that the speaker sends to the proxy,
+//! and the proxy's status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,13 +12,13 @@ use smol_str::SmolStr;
 
 use crate::quote::quoted;
 
-/// How the announcing node passes on the packets of clients.
+/// How the node that announces a VIP forwards client packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Forwarding {
-    /// It chooses the endpoint, and translates the packets in both directions.
+    /// The announcing node chooses the endpoint, and applies NAT in both directions.
     #[default]
     Nat,
-    /// It steers them to a node with an endpoint, which answers the client itself.
+    /// The announcing node forwards packets without NAT to an endpoint's node, which replies directly to the client (DSR).
     Direct,
 }
 
@@ -37,20 +37,20 @@ impl FromStr for Forwarding {
     }
 }
 
-/// Why a node with endpoints is no target.
+/// Why a node with endpoints is excluded from direct forwarding (DSR).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Exclusion {
-    /// It has not been heard on the LAN of the address.
+    /// The node has not been discovered on the VIP's LAN.
     OtherLan,
-    /// It does not take steered packets.
+    /// The node's ferrolb version, proxy or kernel does not support direct forwarding.
     Unsupported,
-    /// It is down, or its agent is away while its kernel may lack the present endpoints.
+    /// The node is down, or its agent is unavailable and may not have programmed the current endpoints.
     Silent,
-    /// The packets that are steered to it do not come back.
+    /// The node does not return the probes sent over the direct forwarding path.
     Unanswered,
-    /// It cannot answer a client that this node reaches over the LAN.
+    /// The endpoint's node cannot reply to a client that this node reaches over the LAN.
     NoRouteToClients,
-    /// No agent is known there.
+    /// No ferrolb agent is known on the node.
     NoMember,
 }
 
@@ -73,39 +73,40 @@ impl fmt::Display for Exclusion {
     }
 }
 
-/// An interface of this node, and the members that it reaches.
+/// An interface of this node, and the member nodes on its LAN.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lan {
     /// The index of the interface.
     pub index: u32,
-    /// Its name.
+    /// The interface name.
     pub name: String,
-    /// Its MAC address.
+    /// The interface's MAC address.
     pub mac: [u8; 6],
     /// For a bridge: the indexes and names of its ports.
     pub ports: Vec<(u32, String)>,
-    /// It has this node's address among the members.
+    /// Whether the interface has the node IP that this agent uses to talk to other agents.
     pub is_primary: bool,
-    /// The subnets of this node and of members there.
+    /// The subnets that this node and other member nodes have on this LAN.
     pub subnets: Vec<IpNet>,
-    /// The MAC addresses of the other members there.
+    /// The MAC addresses of the other member nodes on this LAN, by node name.
     pub members: BTreeMap<SmolStr, Vec<[u8; 6]>>,
 }
 
 impl Lan {
-    /// The devices at which its packets are steered. A bridge itself is too late if `br_netfilter` has translated them.
+    /// The index and name of each device where direct forwarding intercepts this LAN's packets. Includes bridge ports, because
+    /// `br_netfilter` may apply NAT before a packet reaches the bridge itself.
     pub fn devices(&self) -> impl Iterator<Item = (u32, &str)> {
         let ports = self.ports.iter().map(|(index, name)| (*index, &**name));
         ports.chain([(self.index, &*self.name)])
     }
 }
 
-/// A set of the 1,024 buckets.
+/// A bitset of the 1,024 buckets into which flows (for direct forwarding) or VIPs (for hand-back) are divided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Buckets(pub [u64; 16]);
 
 impl Buckets {
-    /// Every bucket.
+    /// The set of all 1,024 buckets.
     pub const ALL: Self = Self([u64::MAX; 16]);
 
     /// Whether the bucket is in the set.
@@ -134,19 +135,19 @@ impl std::ops::BitOr for Buckets {
     }
 }
 
-/// A summary of the flows that a node keeps in other nodes' buckets. Its size is fixed, at the price of false positives.
+/// A summary of the DSR flows that a node still serves in hash buckets assigned to other nodes. Fixed in size, so it has false positives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeptFlows {
-    /// A bit for the hash of each virtual server with such flows.
+    /// A bitmask, indexed by hash, of the virtual servers for which the node serves flows in other nodes' hash buckets.
     pub servers: u64,
-    /// Their buckets.
+    /// The hash buckets of other nodes in which the reporting node still serves flows.
     pub buckets: Buckets,
-    /// A client whose connections it loses, because its route there does not lead over the LAN.
+    /// A client IP that the reporting node cannot reply to, because its route to the client does not use the LAN.
     pub unanswerable: Option<IpAddr>,
 }
 
 impl KeptFlows {
-    /// The report of a node that does not know its flows: any bucket may have some.
+    /// The report of a node whose flows are unknown: every virtual server and hash bucket may have flows.
     pub const ALL: Self = Self {
         servers: u64::MAX,
         buckets: Buckets::ALL,
@@ -154,27 +155,29 @@ impl KeptFlows {
     };
 }
 
-/// What a node knows about the ways to other members.
+/// This node's view of the LANs that connect it to other member nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lans {
-    /// Its interfaces.
+    /// This node's LAN interfaces.
     pub interfaces: Vec<Lan>,
     /// The subnets of all members.
     pub subnets: BTreeSet<IpNet>,
-    /// The other members, each with what keeps it from being a target on any LAN.
+    /// The other member nodes, each with the reason, if any, that excludes it from direct forwarding on every LAN.
     pub members: BTreeMap<SmolStr, Option<Exclusion>>,
     /// The members whose agents run and have programmed their kernels.
     pub current: BTreeSet<SmolStr>,
-    /// The kept flows that each member with version 2 of steering has last reported.
+    /// Each node's last report of the flows that it serves in other nodes' hash buckets. Requires version 2 of direct forwarding.
     pub kept: BTreeMap<SmolStr, KeptFlows>,
-    /// The routers with which each has a BGP session, as in [`crate::bgp::OtherNode`].
+    /// The bitmask of routers with which each member node has a BGP session, as in [`crate::bgp::OtherNode`].
     pub routers: BTreeMap<String, u64>,
-    /// One of them has `--forwarding direct`. That holds for all: a node that did not steer would keep the packets that visit it.
+    /// Whether any member node has `--forwarding direct`. The flag then applies to all nodes, because a node without direct forwarding
+    /// would consume packets that it should pass on.
     pub is_direct_by_default: bool,
 }
 
 impl Lans {
-    /// The interfaces on which the clients of an address arrive. If no member has its subnet, that may be any LAN of members.
+    /// The interfaces on which client traffic for the VIP `address` arrives. If no member node has the VIP's subnet, these are the primary
+    /// interface and all interfaces that reach another member.
     pub fn of(&self, address: IpAddr) -> impl Iterator<Item = &Lan> {
         let has_it = move |net: &IpNet| net.contains(&address);
         let is_known = self.subnets.iter().any(has_it);
@@ -188,29 +191,29 @@ impl Lans {
     }
 }
 
-/// Where a node steers the packets to one address and port.
+/// The direct forwarding (DSR) status of one VIP and port on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DirectStatus {
-    /// The address and port.
+    /// The VIP and Service port that clients connect to.
     pub server: SocketAddr,
     /// `TCP` or `UDP`.
     pub protocol: String,
-    /// The interface on which the packets arrive and leave.
+    /// The interface on which directly forwarded packets arrive and leave.
     pub interface: String,
     /// The nodes that get new connections, with their weights.
     pub targets: BTreeMap<SmolStr, u32>,
-    /// The nodes that get none although they have usable endpoints. The name is empty for endpoints without a node.
+    /// The nodes that get no new connections despite usable endpoints, and why. The name is empty for endpoints without a node.
     pub excluded: BTreeMap<SmolStr, Exclusion>,
-    /// The client's address alone chooses the target.
+    /// Whether the client source IP alone selects the target node.
     pub by_address: bool,
 }
 
-/// How many excluded nodes a sentence names.
+/// The maximum number of excluded nodes named in one message.
 const MAX_NAMED_NODES: usize = 3;
 
 impl DirectStatus {
-    /// Why nodes are excluded, as a part of a sentence.
+    /// Why nodes are excluded from direct forwarding, as a clause for a status message.
     pub fn exclusions(&self) -> String {
         let named = self.excluded.iter().take(MAX_NAMED_NODES);
         let named = named.map(|(node, why)| {

@@ -1,4 +1,5 @@
-//! Hand-back (docs/moves.md): what the speaker and the task that programs it tell each other. Internal.
+//! Messages between the speaker and the hand-back task. In hand-back (docs/moves.md), a VIP's new owner forwards existing TCP connections
+//! to the previous owner. Internal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,68 +11,68 @@ use crate::delta;
 use crate::forwarding::{Buckets, Lans};
 use crate::ip::ip_bits;
 
-/// What a member tells the others in its link states.
+/// A node's report to the other nodes on whether it still serves connections to VIPs that have moved away (hand-back).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Report {
-    /// The member takes no part in hand-back.
+    /// The node takes no part in handing connections back to a VIP's previous owner.
     #[default]
     Absent,
-    /// Its agent is starting, so its kernel does what it did before.
+    /// The node's agent is starting, so its kernel still has the previous agent's rules.
     Starting,
-    /// It keeps connections of former addresses in these [buckets](bucket).
+    /// The node still serves connections to VIPs that it used to own. The VIPs are in these [buckets](bucket).
     Kept(Buckets),
 }
 
-/// The bucket of an address is its last ten bits, so the addresses of a pool share none until there are more than 1,024.
+/// A VIP's bucket in hand-back reports: its last ten bits, so up to 1,024 consecutive VIPs have distinct buckets.
 pub fn bucket(address: IpAddr) -> usize {
     (ip_bits(address) % 1024) as usize
 }
 
-/// An interface of another member that takes part, in a subnet of this node.
+/// An interface of another node that takes part in connection hand-back and shares a subnet with this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Neighbour {
-    /// The member's name.
+    /// The neighbouring node's name.
     pub member: Arc<str>,
-    /// The MAC address of that interface.
+    /// The MAC address of the neighbouring node's interface.
     pub mac: [u8; 6],
-    /// The names of this node's interfaces in that subnet.
+    /// The names of this node's interfaces in the neighbouring node's subnet.
     pub interfaces: Vec<String>,
-    /// What the member has last reported.
+    /// The neighbouring node's latest hand-back report.
     pub report: Report,
-    /// The member's agent is heard.
+    /// Whether the neighbouring node's agent is responding.
     pub is_alive: bool,
 }
 
-/// What the speaker knows about the other members.
+/// The speaker's view of the other member nodes, as input for connection hand-back.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct View {
     /// This node's interfaces.
     pub lans: Arc<Lans>,
-    /// The neighbours, by their IP addresses.
+    /// The on-link nodes that take part in connection hand-back, by interface IP.
     pub neighbours: BTreeMap<IpAddr, Neighbour>,
 }
 
-/// The member that announces an address, if any does.
+/// The name of the node that announces a VIP, if any.
 pub type Owner = Option<Arc<str>>;
 
-/// The speaker's ends of the channels.
+/// The speaker's ends of the channels to the hand-back task.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SpeakerEnds {
-    /// The owner of each address of a Service.
+    /// The node that announces each VIP.
     pub owners: delta::Sender<IpAddr, Owner>,
-    /// The view of the members, sent after the owners. `None`: the speaker is not settled.
+    /// The speaker's view of the other nodes, sent after `owners`. `None` until the speaker has learnt each VIP's owner.
     pub view: watch::Sender<Option<Arc<View>>>,
-    /// This node's report.
+    /// This node's report of the former VIPs for which it still serves connections.
     pub report: watch::Receiver<Report>,
-    /// The members whose agents are away, and whose kernels seem to have lost their tables.
+    /// The nodes whose agents are unavailable, and whose nftables rules seem to have been flushed.
     pub flushed: watch::Receiver<BTreeSet<Arc<str>>>,
 }
 
-/// The other ends of [`SpeakerEnds`].
+/// The hand-back task's ends of the channels to the speaker; see [`SpeakerEnds`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct TaskEnds {
@@ -85,7 +86,7 @@ pub struct TaskEnds {
     pub flushed: watch::Sender<BTreeSet<Arc<str>>>,
 }
 
-/// The channels, for a task that is starting.
+/// Creates the channels between the speaker and the hand-back task. The initial report is `Starting`.
 pub fn channels() -> (SpeakerEnds, TaskEnds) {
     let (tell_owners, owners) = delta::channel();
     let (tell_view, view) = watch::channel(None);

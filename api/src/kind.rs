@@ -41,7 +41,7 @@ pub enum Kind {
     BfdProfile,
     /// metallb.io/v1beta1 Community.
     Community,
-    /// v1 Secret with the password of a peer.
+    /// v1 Secret with the password of a BGP peer.
     Secret,
 }
 

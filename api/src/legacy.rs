@@ -13,7 +13,7 @@ pub struct LegacyConfig {
     pub key: ObjectKey,
     /// The ConfigMap's pools, in order.
     pub pools: Vec<IpAddressPool>,
-    /// The advertisement: all layer 2 pools, from all nodes.
+    /// The equivalent L2Advertisement: all layer 2 pools, from all nodes.
     pub advertisement: L2Advertisement,
     /// Names of pools that could not be read completely. Each keeps its previous definition until it can be read again.
     pub broken: Vec<String>,
@@ -27,7 +27,7 @@ pub struct LegacyConfig {
 }
 
 impl LegacyConfig {
-    /// Creates the configuration from its pools.
+    /// Creates the legacy MetalLB configuration from its pools.
     pub fn new(key: ObjectKey, pools: Vec<IpAddressPool>, broken: Vec<String>) -> Self {
         let mut config = Self {
             advertisement: L2Advertisement {

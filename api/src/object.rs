@@ -1,4 +1,4 @@
-//! Any object that a source delivers, and its kind.
+//! Any object read from the API server or a manifest directory, and its kind.
 
 use std::sync::Arc;
 

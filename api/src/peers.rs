@@ -1,57 +1,57 @@
-//! The states in the speaker's peer table, and the channels that connect the table to the proxy and to hand-back.
+//! The liveness states of peer nodes, and the channels that carry them from the speaker to the proxy and the hand-back task.
 //! docs/design/liveness.md has the rules.
 
 use std::collections::BTreeMap;
 
 use tokio::sync::{mpsc, watch};
 
-/// The most path probe results that wait for the speaker. Later results are dropped.
+/// The maximum number of path probe results queued for the speaker. Further results are dropped.
 const MAX_QUEUED_PROBES: usize = 1024;
 
-/// How sure this node is that a peer has failed.
+/// How sure this node is that a peer node has failed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerState {
-    /// There is no evidence of a failure.
+    /// There is no evidence of a failure of the peer node.
     #[default]
     Up,
-    /// The peer has been silent for a moment. Only reversible actions are allowed.
+    /// The peer node has been briefly unresponsive. Only reversible actions are allowed.
     Suspect,
-    /// The failure has lasted, or the peer has rebooted. Sessions may be moved or ended.
+    /// The peer node has stayed unresponsive, or has rebooted. Client sessions may be moved or ended.
     Down,
 }
 
-/// One row of the peer table.
+/// The liveness of one peer node and its endpoints.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Peer {
-    /// The state of the node's kernel, which forwards packets even while its agent is away.
+    /// The liveness of the node's kernel, which forwards packets even while its agent is unavailable.
     pub node: PeerState,
     /// The state of the endpoints on the node. It is worse than `node` if only the pod network has failed. It stays `Up` if the node
     /// never answers pings, and with `--keep-unreachable-endpoints`.
     pub endpoints: PeerState,
 }
 
-/// The peer table by node name. A node that is not listed is `Up`.
+/// The liveness of each peer node, by node name. A node that is not listed is `Up`.
 pub type Peers = BTreeMap<String, Peer>;
 
 /// The result of probing whether the LAN carries a client's packet to the named peer and back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathProbe {
-    /// The peer's kernel returned a probe. That postpones `Down` for [`Peer::node`].
+    /// The peer's kernel returned a path probe, which postpones `Down` for [`Peer::node`].
     Returned(String),
-    /// The peer is `Up` but returns no probes, so hand-back may not work. The next `Returned` cancels this.
+    /// The peer node is `Up` but returns no path probes, so connection hand-back may fail. The next `Returned` clears this state.
     Blocked(String),
 }
 
-/// The end of the channels for a reader of the peer table.
+/// The channel ends for a task that reads peer node liveness from the speaker.
 #[derive(Debug, Clone)]
 pub struct PeerFeed {
-    /// The current table. Its first value is the table of the previous agent.
+    /// The current liveness of each peer node. The initial value is restored from the previous agent.
     pub peers: watch::Receiver<Peers>,
-    /// Path probe results for the table. Use `try_send`: the speaker may be busy or absent.
+    /// Sends path probe results to the speaker. Use `try_send`: the speaker may be busy or absent.
     pub probes: mpsc::Sender<PathProbe>,
 }
 
-/// The speaker's end of the channels.
+/// The speaker's end of the peer liveness channels.
 #[derive(Debug)]
 pub struct PeerSource {
     /// Publishes [`PeerFeed::peers`].
@@ -60,7 +60,7 @@ pub struct PeerSource {
     pub probes: mpsc::Receiver<PathProbe>,
 }
 
-/// Creates the channels, starting with the `restored` table.
+/// Creates the peer liveness channels, starting with the states `restored` from the previous agent.
 pub fn peer_channels(restored: Peers) -> (PeerSource, PeerFeed) {
     let (peers_tx, peers_rx) = watch::channel(restored);
     let (probes_tx, probes_rx) = mpsc::channel(MAX_QUEUED_PROBES);

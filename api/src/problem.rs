@@ -92,7 +92,7 @@ pub enum Part {
     Agreement,
 }
 
-/// Which part of the input cannot be read.
+/// Which part of the manifest directory cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unreadable {
     /// The whole manifest directory.
@@ -106,13 +106,13 @@ pub enum Unreadable {
 /// The quantity that exceeds its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Excess {
-    /// Files in the manifest directory.
+    /// The manifest directory has too many files.
     Files,
-    /// Objects in a file.
+    /// A manifest file has too many objects.
     Objects,
-    /// Reported problems with the input.
+    /// Too many problems were found in the manifests or API objects.
     Problems,
-    /// Endpoints of a Service, because all Services together have too many.
+    /// A Service's endpoints are capped, because all Services together have too many.
     Endpoints,
 }
 
@@ -127,7 +127,7 @@ pub enum Cause {
     },
     /// An object is defined in two places.
     Duplicate {
-        /// The location of the definition that is used.
+        /// The file location of the duplicated object's definition that takes effect.
         first: String,
     },
     /// A file or directory could not be read.
@@ -146,10 +146,10 @@ pub enum Cause {
     TooMany {
         /// The quantity that exceeds the limit.
         what: Excess,
-        /// The limit: only this many are read or reported.
+        /// The limit: only this many files, objects, problems or endpoints are read or reported.
         most: usize,
     },
-    /// A directory is deliberately skipped.
+    /// A directory of manifests is deliberately skipped.
     Misplaced {
         /// Why the directory is skipped, and the fix.
         text: String,
@@ -163,7 +163,7 @@ pub enum Cause {
     Owned {
         /// The first [`list::MAX_PROBLEMS`] conflicting IPs or ranges.
         owned: Vec<Owned>,
-        /// The total number of conflicts.
+        /// The total number of conflicting IPs or ranges.
         number: usize,
     },
     /// A Service's request cannot be satisfied.
@@ -191,9 +191,9 @@ pub enum Cause {
 /// IPs in a pool that already have another owner.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owned {
-    /// An address, or the part of a range that belongs to the owner.
+    /// The conflicting IP or IP range in the pool.
     pub addresses: String,
-    /// A description of the owner.
+    /// A description of the conflicting IPs' owner.
     pub owner: String,
 }
 
@@ -213,19 +213,19 @@ impl Cause {
 /// The consequence of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Consequence {
-    /// No consequence beyond the one stated in the cause.
+    /// The problem has no effect beyond the one stated in its cause.
     Nothing,
-    /// The previous state of the subject stays in force.
+    /// The affected object or file keeps its last valid version.
     Kept,
-    /// There is no previous state, and everything except the field is used.
+    /// The object has no previous version, and is used without the invalid field.
     Rest,
     /// There is no previous configuration, and the defaults are used.
     Defaults,
-    /// The whole input keeps its previous state.
+    /// All objects from the input keep their previous state.
     Frozen,
     /// The object or file is ignored.
     Unused,
-    /// Everything except the field is used.
+    /// The object is used without the invalid field.
     Partial,
     /// The announcing node of each VIP is unknown.
     UnknownAnnouncers,
@@ -236,7 +236,7 @@ pub enum Consequence {
 }
 
 impl Problem {
-    /// A problem with a subject and a cause only.
+    /// Creates a problem with only a subject and a cause.
     pub fn new(subject: Subject, cause: Cause) -> Self {
         Self {
             origin: String::new(),
@@ -262,7 +262,7 @@ impl Problem {
         self
     }
 
-    /// Sets the consequence.
+    /// Sets the problem's consequence.
     #[must_use]
     pub fn so(mut self, consequence: Consequence) -> Self {
         self.consequence = consequence;
@@ -274,7 +274,7 @@ impl Problem {
         self.subject.object() == Some((kind, key))
     }
 
-    /// Cause and consequence as one sentence.
+    /// The problem's cause and consequence as one sentence.
     pub fn message(&self) -> String {
         let of_field = matches!(
             self.consequence,
@@ -303,18 +303,18 @@ impl Problem {
 }
 
 impl Subject {
-    /// Creates the subject for one Kubernetes object.
+    /// Creates a problem subject for one Kubernetes object.
     pub fn object_of(kind: Kind, key: ObjectKey) -> Self {
         Self::Object { kind, key }
     }
 
-    /// Creates the subject for a whole ferrolb component.
+    /// Creates a problem subject for a whole ferrolb component.
     pub fn part(part: Part) -> Self {
         let of = String::new();
         Self::Part { part, of }
     }
 
-    /// Creates a subject from an untrusted name. Quotes the name if it is too long or has control characters.
+    /// Creates a problem subject from an untrusted name. Quotes the name if it is too long or has control characters.
     pub fn titled(name: &str) -> Self {
         let title = shown(name);
         Self::Other { title }
@@ -328,7 +328,7 @@ impl Subject {
         }
     }
 
-    /// The kind that the problem is about, either as a whole or through one object.
+    /// The Kubernetes kind that the problem affects, or the kind of the affected object.
     pub fn kind(&self) -> Option<Kind> {
         match self {
             Self::Object { kind, .. } | Self::Kind { kind } => Some(*kind),

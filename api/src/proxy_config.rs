@@ -46,7 +46,7 @@ pub struct ProxyConfig {
     /// Whether externalIPs are announced. kube-proxy answers ARP for them unless `ipvs.strictARP` is true or `mode` names another mode
     /// than ipvs.
     pub announces_external_ips: bool,
-    /// `conntrack`.
+    /// `conntrack`: the conntrack table size and timeouts.
     pub conntrack: Conntrack,
     /// `nodePortAddresses`.
     pub node_port_addresses: NodePortAddresses,
@@ -125,7 +125,7 @@ impl std::fmt::Display for DetectLocal {
 pub struct InterfaceName([u8; Self::SIZE]);
 
 impl InterfaceName {
-    /// `IFNAMSIZ`.
+    /// The size of an interface name buffer, `IFNAMSIZ`.
     pub const SIZE: usize = 16;
 
     /// Validates an interface name. Returns `None` if the name is empty, too long, or contains a slash, whitespace or a control character.
@@ -142,7 +142,7 @@ impl InterfaceName {
         (1..Self::SIZE).contains(&name.len()).then_some(Self(bytes))
     }
 
-    /// The name with its padding.
+    /// The interface name, padded with zeros.
     pub fn bytes(self) -> [u8; Self::SIZE] {
         self.0
     }

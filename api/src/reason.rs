@@ -8,66 +8,66 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Why something is in its current state.
+/// Why a Service, VIP, node or endpoint is in its current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Reason {
-    /// The object has a mistake that keeps it from being used.
+    /// The object is invalid and cannot be used.
     Unreadable,
     // Allocation
-    /// The Service has its addresses.
+    /// The Service's IPs are allocated.
     Allocated,
-    /// Not of type LoadBalancer: it gets no external address.
+    /// The Service is not of type LoadBalancer, so it gets no load-balancer IP.
     NotLoadBalancer,
-    /// Headless, an alias, or assigned to another proxy by its label: nothing is programmed for it.
+    /// The Service is headless, of type ExternalName, or labelled for another proxy, so it is not programmed.
     NotProxied,
-    /// It has the class of another load balancer.
+    /// The Service's `loadBalancerClass` belongs to another load balancer.
     OtherClass,
-    /// There is no pool at all.
+    /// No address pool is configured.
     NoPool,
-    /// No pool has a free or shareable address for it.
+    /// No pool has a free or shareable IP for the Service.
     PoolExhausted,
-    /// The Services of its namespace have as many addresses as the pool grants them.
+    /// The Service's namespace has reached its IP quota in the pool.
     QuotaReached,
     /// The requested pool does not exist.
     UnknownPool,
     /// The requested address is in no pool (that the Service may use).
     OutsidePools,
-    /// The requested address is in use by a Service that it cannot share with.
+    /// The requested IP is in use by another Service, and the two Services may not share it.
     AddressInUse,
-    /// Another Service uses the same port and protocol on the address.
+    /// Another Service uses the same port and protocol on the shared IP.
     PortClash,
-    /// The address belongs to something else: a node, a pod, another Service, a host.
+    /// The Service's IP belongs to something else: a node, a pod, another Service, a host.
     AddressOwned,
-    /// The host itself listens on this port of its address, or connects from it.
+    /// The Service uses a node IP, and the host itself listens on the Service port or connects from that port.
     HostListens,
-    /// It is not yet known whether the address belongs to something else.
+    /// The Service's IP has not yet been checked for conflicts.
     AddressUnchecked,
-    /// External addresses are switched off.
+    /// Support for `spec.externalIPs` is disabled.
     ExternalIpsOff,
     /// The Service has more addresses, ports or endpoints than one node will serve.
     OverLimit,
-    /// It asks for a scheduler that does not exist or that the kernel lacks: the default is used.
+    /// The Service requests a scheduler that is unknown or missing from the kernel, so the default scheduler is used.
     NoScheduler,
-    /// A Service of another namespace has the address, and the pool lets only Services of one namespace share.
+    /// A Service in another namespace has the IP, and the pool forbids IP sharing across namespaces.
     NamespaceFenced,
     /// The requested addresses do not match the Service's families.
     FamilyMismatch,
-    /// Addresses are requested in two places, or more than one per family.
+    /// The Service requests IPs in two places, or more than one IP per family.
     InvalidRequest,
-    /// Half of the members or more cannot be reached: nothing new is allocated.
+    /// At least half of the member nodes are unreachable, so no new IPs are allocated.
     NoMajority,
-    /// No range for ClusterIPs is configured, or it is full.
+    /// The Service CIDR is unset or exhausted.
     NoClusterIp,
     // Election and announcement
-    /// This address is announced.
+    /// The VIP is announced.
     Announced,
-    /// The address has no owner yet.
+    /// No node has been chosen to announce the VIP yet.
     NoOwner,
     /// No advertisement covers the pool.
     NoAdvertisement,
     /// No node matches the advertisement's selectors.
     NodeNotSelected,
-    /// The node is excluded by its label.
+    /// The node has the label `node.kubernetes.io/exclude-from-external-load-balancers`.
     NodeExcluded,
     /// The node's network is unavailable.
     NetworkUnavailable,
@@ -79,35 +79,35 @@ pub enum Reason {
     NoEndpoints,
     /// The proxy has not programmed the address yet, or the node cannot serve IPv6.
     NotProgrammed,
-    /// Its addresses are in the kernel.
+    /// The Service's IPs are programmed in the kernel.
     Programmed,
-    /// No usable interface.
+    /// The node has no usable interface on which to announce the VIP.
     NoInterface,
-    /// Another member announces it, and this node does not hear that member.
+    /// Another node announces the VIP, and this node receives no messages from that node.
     MemberUnheard,
-    /// The node's view of the others has not settled yet.
+    /// This agent has not yet learnt which node announces each VIP.
     NotSettled,
     // Endpoints
-    /// The endpoint is used.
+    /// The endpoint receives new connections.
     EndpointUsed,
-    /// Not ready.
+    /// The endpoint is not ready.
     EndpointNotReady,
-    /// Terminating: no new connections.
+    /// The endpoint is terminating, and gets no new connections.
     EndpointTerminating,
-    /// Policy Local, and it runs on another node.
+    /// The traffic policy is Local, and the endpoint runs on another node.
     EndpointNotLocal,
-    /// Its topology hints assign it to another node or zone.
+    /// The endpoint's topology hints assign it to another node or zone.
     EndpointElsewhere,
-    /// The slice has no port of that name.
+    /// The EndpointSlice has no port with the Service port's name.
     PortNotFound,
     // BGP
-    /// The node has none of the peers that the advertisements name.
+    /// The node has none of the BGP peers that the advertisements name.
     NoPeer,
-    /// Its peers get only routes of the other IP family.
+    /// None of the node's BGP peers receives routes of the VIP's IP family.
     NoPeerOfFamily,
-    /// No session with its peers carries the route.
+    /// None of the node's BGP sessions carries the VIP's route.
     PeerDown,
-    /// The node is being drained, and others announce the address.
+    /// The node is being drained, and other nodes announce the VIP.
     NodeDraining,
 }
 

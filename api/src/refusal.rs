@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub enum Refusal {
-    /// The response is missing or incomplete.
+    /// The API server's response is missing or incomplete.
     Unanswered {
         /// The connection error or timeout.
         why: String,
     },
     /// The API server is temporarily unable to serve the request (HTTP 429 and 5xx).
     Busy {
-        /// The server's message.
+        /// The API server's error message.
         said: String,
     },
     /// A load balancer or proxy responded instead of the API server.
@@ -31,12 +31,12 @@ pub enum Refusal {
     Forbidden {
         /// The required RBAC permission, such as `list and watch nodes`.
         right: String,
-        /// The server's message. A quota or a terminating namespace has the same code as a missing permission.
+        /// The API server's error message. An exceeded quota or a terminating namespace also returns 403.
         said: String,
     },
     /// The object does not exist (HTTP 404).
     NotFound {
-        /// The server's message.
+        /// The API server's error message.
         said: String,
     },
     /// The API server does not serve the kind, usually because its CRD is missing (HTTP 404).
@@ -48,14 +48,14 @@ pub enum Refusal {
     AlreadyExists,
     /// The object changed, or is not the intended one (HTTP 409, or 422 for its uid).
     Conflict {
-        /// The server's message.
+        /// The API server's error message.
         said: String,
     },
-    /// The server has discarded the changes since the last list (HTTP 410).
+    /// The API server has discarded the changes since the last list (HTTP 410).
     Expired,
-    /// Any other rejection.
+    /// The API server rejected the request for another reason.
     Rejected {
-        /// The server's message.
+        /// The API server's error message.
         said: String,
     },
 }
@@ -72,7 +72,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the failure is transient, so that a later retry may succeed.
+    /// Whether the API error is transient, so that a later retry may succeed.
     pub fn passes(&self) -> bool {
         matches!(
             self,
@@ -88,7 +88,7 @@ impl Refusal {
         )
     }
 
-    /// Whether this is the same kind of failure as another, perhaps for another object.
+    /// Whether `other` is the same kind of API error, perhaps for another object.
     pub fn is_like(&self, other: &Self) -> bool {
         match self {
             Self::Rejected { .. } | Self::NotFound { .. } | Self::Conflict { .. } => self == other,
@@ -96,14 +96,14 @@ impl Refusal {
         }
     }
 
-    /// Whether the failure is due to invalid credentials or a missing RBAC permission.
+    /// Whether the API error is due to invalid credentials or a missing RBAC permission.
     pub fn lacks_right(&self) -> bool {
         matches!(self, Self::Credentials | Self::Forbidden { .. })
     }
 }
 
 impl fmt::Display for Refusal {
-    /// Describes the failure and its fix in one sentence.
+    /// Describes the API error and its fix in one sentence.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unanswered { why } => write!(f, "the API server does not answer ({why})"),

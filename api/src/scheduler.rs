@@ -28,7 +28,7 @@ impl Scheduler {
         by_port: false,
     };
 
-    /// Whether endpoints get the same share whatever their weights are.
+    /// Whether the scheduler ignores endpoint weights.
     pub fn ignores_weights(self) -> bool {
         matches!(self.name, "rr" | "lc" | "dh")
     }
@@ -71,7 +71,7 @@ impl FromStr for Scheduler {
         for flag in words {
             match flag.strip_prefix(name) {
                 Some("-port") if scheduler.hashes() => scheduler.by_port = true,
-                // Fallback is always enabled.
+                // The `sh-fallback` and `mh-fallback` flags are always enabled.
                 Some("-fallback") if scheduler.hashes() => {}
                 _ if scheduler.hashes() => {
                     return Err(format!(

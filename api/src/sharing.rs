@@ -3,7 +3,7 @@
 //! Adding a field to [`ServiceAnnotations`](crate::annotations::ServiceAnnotations) would be a breaking change, so the settings are stored
 //! as extra lines of its `sharing_key`. The annotation values contain no line breaks.
 
-/// The lines of a sharing key. A Service with only MetalLB's annotations has only the first line.
+/// A Service's IP sharing settings, one per line of its `sharing_key`. MetalLB's annotations set only the first line.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Sharing<'a> {
@@ -25,7 +25,7 @@ pub const REQUEST_FIELDS: [&str; 3] = [
 ];
 
 impl<'a> Sharing<'a> {
-    /// Reads a `sharing_key`.
+    /// Parses the IP sharing settings from a Service's `sharing_key`.
     pub fn parse(text: Option<&'a str>) -> Self {
         let mut lines = text.unwrap_or_default().split('\n');
         let [key, namespace, admitted, field] =
@@ -38,7 +38,7 @@ impl<'a> Sharing<'a> {
         }
     }
 
-    /// Writes a `sharing_key` with these fields.
+    /// Encodes IP sharing settings as a `sharing_key`, one per line.
     pub fn text(key: &str, namespace: &str, admitted: &str, request_field: &str) -> String {
         [key, namespace, admitted, request_field].join("\n")
     }

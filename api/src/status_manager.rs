@@ -54,7 +54,7 @@ fn other_manager<'a>(service: &Service, managed_fields: &'a [ManagedFields]) -> 
     let keys = PREFIXES.map(|prefix| format!("f:{prefix}{ALLOCATED_FROM}"));
     let of_pool = keys.map(|key| owners(&|f| f.metadata["f:annotations"][&key].is_object()));
     let names_pool = |manager: &str| of_pool.iter().any(|all| all.contains(&manager));
-    // Whoever wrote both the IPs and their pool is MetalLB, or has restored a backup. The annotation alone may be a leftover.
+    // A field manager that wrote both the IPs and the pool annotation is MetalLB, or restored a backup. The annotation alone may be stale.
     let is_known = |m: &&str| *m == OWN_MANAGER || m.contains("metallb") || names_pool(m);
     if of_status.iter().any(is_known) {
         None

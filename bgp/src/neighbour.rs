@@ -12,7 +12,7 @@ use ipnet::IpNet;
 pub(crate) struct LocalEnd {
     /// The connection's source IP, followed by an IP of the other family if the same interface has one.
     pub(crate) next_hops: Vec<IpAddr>,
-    /// The router ID, unless one is configured.
+    /// The default BGP router ID, used unless the BGPPeer sets `routerID`.
     pub(crate) id: Ipv4Addr,
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Orders {
     pub(crate) has_bfd: bool,
     /// The number of BFD detection timeouts for the router. An increase ends the BGP session.
     pub(crate) bfd_failures: u64,
-    /// Set to end the task: the NOTIFICATION, and whether the router should keep the routes.
+    /// Set to end the peer's task: the NOTIFICATION to send, and whether the router should keep the routes.
     pub(crate) end: Option<(Notification, bool)>,
 }
 

@@ -1,4 +1,4 @@
-//! The main BGP loop: passes routes from the table to each peer's task, configures the BFD sessions, and publishes the status.
+//! The main BGP loop: passes routes from the route table to each peer's task, configures the BFD sessions, and publishes the status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +28,7 @@ use crate::{bfd, session};
 
 /// The problem kind for a BGP session that is not established.
 pub const SESSION_DOWN: &str = kinds::BGP_SESSION_DOWN;
-/// The default of [`Config::restart_time`].
+/// The default graceful restart time in seconds; see [`Config::restart_time`].
 pub const DEFAULT_RESTART_TIME: u16 = 15;
 
 /// Node-wide settings of the BGP speaker.
@@ -45,11 +45,11 @@ pub struct Config {
 /// Channels for exchanging which routers each node has an established BGP session with.
 #[derive(Debug)]
 pub struct Sessions {
-    /// The routers with which this node has a session.
+    /// The routers with which this node has a BGP session.
     pub own: watch::Sender<BTreeSet<IpAddr>>,
-    /// `own` as a mask of [`router_bit`]s, which members of older versions read.
+    /// This node's established BGP sessions as a mask of [`router_bit`]s, which older ferrolb versions read.
     pub own_bits: watch::Sender<u64>,
-    /// The routers with which each other node has a session, by node name.
+    /// The routers with which each other node has a BGP session, by node name.
     pub others: watch::Receiver<BTreeMap<String, BTreeSet<IpAddr>>>,
 }
 
@@ -60,9 +60,9 @@ pub struct Wiring {
     pub inputs: delta::Receiver<InputKey, Input>,
     /// The route status of each VIP that an advertisement selects. Sent before the matching snapshot.
     pub routes: delta::Sender<IpAddr, Arc<RouteStatus>>,
-    /// The status of the peers, the problems and the aggregates.
+    /// Publishes the BGP peers' status, the BGP problems and the announced aggregate prefixes.
     pub snapshot: watch::Sender<Snapshot>,
-    /// The routers with which this node and the others have a session.
+    /// The routers with which this node and the other nodes have a BGP session.
     pub routers: Sessions,
     /// The raised hold time for each router, initialised from the previous agent. A router that rejects an offered hold time drops the
     /// routes that it kept for a graceful restart.
@@ -73,7 +73,7 @@ pub struct Wiring {
     pub bfd: watch::Receiver<bfd::Report>,
 }
 
-/// The channels to a peer's task, and its last status.
+/// The channels to a BGP peer's task, and the session's last status.
 struct Handle {
     orders: watch::Sender<Orders>,
     routes: delta::Sender<IpNet, Arc<Attributes>>,
@@ -84,7 +84,7 @@ struct Speaker {
     config: Config,
     wiring: Wiring,
     table: Table,
-    /// All routes are known. No peer is dialled before that, because an early End-of-RIB would make it drop the missing routes.
+    /// Whether all routes are known. No peer is dialled earlier, because an early End-of-RIB would make the peer drop the missing routes.
     is_started: bool,
     interfaces: watch::Receiver<Interfaces>,
     handles: BTreeMap<PeerId, Handle>,
@@ -248,7 +248,7 @@ impl Speaker {
                     self.interfaces.clone(),
                     Arc::clone(&self.status),
                 );
-                // The task runs on this thread, so it starts only after this step has sent it all its routes.
+                // The peer task runs on this thread, so it starts only after `step` has queued all of the peer's routes.
                 self.tasks.spawn(peer::run(peer::Wiring {
                     id: *id,
                     node,

@@ -14,7 +14,7 @@ use crate::session::Settings;
 
 /// How long a router may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// The TTL of all packets. It passes a router's TTL security check (RFC 5082), and also reaches a multihop peer.
+/// The TTL of all BGP and BFD packets. 255 passes a router's TTL security check (RFC 5082), and also reaches a multihop peer.
 pub(crate) const MAX_TTL: u8 = 255;
 /// The DSCP for network control, CS6 (RFC 4594), as a TOS byte.
 const NETWORK_CONTROL: i32 = 0xc0;

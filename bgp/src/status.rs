@@ -49,7 +49,7 @@ pub struct SessionStatus {
     pub prefixes: usize,
     /// How many UPDATE messages have been sent to this peer since the agent started.
     pub updates: u64,
-    /// Why the session cannot carry a configured family. The key is `IPv4` or `IPv6`.
+    /// Why the BGP session cannot carry a configured IP family. The key is `IPv4` or `IPv6`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub withheld: BTreeMap<String, String>,
     /// Why the session last ended, or could not be opened.
@@ -75,9 +75,9 @@ pub struct PeerStatus {
 /// The status of BGP on this node. Each VIP has a [`RouteStatus`] of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// The first full list of routes is known, so every VIP has a status.
+    /// Whether the initial set of BGP routes is complete, so that every VIP has a route status.
     pub is_started: bool,
-    /// The peers that select this node.
+    /// The status of each BGPPeer whose node selectors match this node.
     pub peers: Vec<PeerStatus>,
     /// The BGP and BFD problems on this node.
     pub problems: Vec<Problem>,
@@ -89,13 +89,13 @@ pub struct Snapshot {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteStatus {
-    /// The peers that should get the route from this node, whether or not their sessions are up.
+    /// The BGP peers that should get the VIP's route from this node, whether or not their sessions are up.
     pub peers: Arc<[SmolStr]>,
-    /// The peers that get the route now.
+    /// The BGP peers to which the VIP's route is currently announced.
     pub announced_to: Arc<[SmolStr]>,
     /// Why no peer gets the route from this node, as a reason that every version can read. See [`RouteStatus::reason`].
     pub withheld: Option<Reason>,
-    /// The exact reason, if `withheld` is only its fallback.
+    /// The exact reason for withholding the route, if `withheld` holds only a substitute for older ferrolb versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "DetailedReason::deserialize_known")]
     pub detailed_reason: Option<DetailedReason>,

@@ -100,7 +100,7 @@ pub(crate) fn without_addresses_on(interface: &str) -> Vec<libc::sock_filter> {
     program
 }
 
-/// Accepts the ICMP messages with this identifier and sequence number, so that a flood of others cannot fill a raw socket.
+/// Builds a filter for ICMP messages with this identifier and sequence number, so that a flood of other ICMP cannot fill a raw socket.
 pub(crate) fn echoes_with(numbers: [u8; 4], is_v6: bool) -> [libc::sock_filter; 5] {
     [
         // X is the offset of the ICMP header. A raw socket delivers the IP header only with IPv4.

@@ -1,4 +1,4 @@
-//! Released items that the product no longer uses.
+//! Public items that ferrolb no longer uses, kept for API compatibility.
 
 use std::io;
 use std::net::SocketAddr;

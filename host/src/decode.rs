@@ -18,7 +18,7 @@ const IFLA_BOND_ACTIVE_SLAVE: u16 = 2;
 const IFA_RT_PRIORITY: u16 = 9;
 const RTA_VIA: u16 = 18;
 const NHA_GATEWAY: u16 = 6;
-/// From `linux/if_link.h`.
+/// The bridge attribute for `nf_call_iptables`, from `linux/if_link.h`.
 const IFLA_BR_NF_CALL_IPTABLES: u16 = 36;
 
 /// The lengths of `struct rtnexthop`, `nhmsg` and `ndmsg`.
@@ -59,21 +59,21 @@ pub(crate) fn link(payload: &[u8]) -> Result<Option<Link>, Malformed> {
     if payload.first() != Some(&(libc::AF_UNSPEC as u8)) {
         return Ok(None);
     }
-    // A wireless event, such as the end of a scan, has the name and nothing else (`rtnetlink_ifinfo_prep`).
+    // A wireless event, such as the end of a scan, carries only the interface name (`rtnetlink_ifinfo_prep`).
     if attributes.get(libc::IFLA_WIRELESS).is_some() {
         return Ok(None);
     }
     let has = |flag: i32| link.flags & flag != 0;
     let mac = attributes.get(libc::IFLA_ADDRESS);
     let mac = mac.and_then(|octets| octets.try_into().ok()).map(Mac);
-    // With this attribute, the lower interface is in another namespace.
+    // With `IFLA_LINK_NETNSID`, the lower interface is in another network namespace.
     let is_local = attributes.get(libc::IFLA_LINK_NETNSID).is_none();
     let info = attributes.nested(libc::IFLA_LINKINFO);
     let data = info.nested(libc::IFLA_INFO_DATA);
     let (is_bond, is_bridge) = (link.kind == "bond", link.kind == "bridge");
     // A VRF only selects the routing table. Unlike bridge or bond ports, its interfaces still receive their own frames.
     let is_in_vrf = info.text(libc::IFLA_INFO_SLAVE_KIND) == Some("vrf");
-    // A name need not be UTF-8.
+    // An interface name need not be UTF-8.
     let name = attributes.get(libc::IFLA_IFNAME);
     let name = name.and_then(|name| name.split(|byte| *byte == 0).next());
     Ok(name.map(|name| Link {
@@ -119,7 +119,7 @@ pub(crate) fn address(payload: &[u8]) -> Result<Option<(u32, LinkAddress)>, Malf
 /// The gateways of a route, for all its next hops.
 pub(crate) fn gateways(payload: &[u8]) -> Result<Vec<IpAddr>, Malformed> {
     let gateway = |attributes: &Attributes<'_>| {
-        // The family precedes the address.
+        // In `RTA_VIA`, a two-byte address family precedes the gateway IP.
         let via = || attr::address(attributes.get(RTA_VIA)?.get(2..)?);
         attributes.ip(libc::RTA_GATEWAY).or_else(via)
     };

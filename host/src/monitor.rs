@@ -54,7 +54,7 @@ impl Drop for Monitor {
 }
 
 impl Monitor {
-    /// Subscribes, and reads the snapshot that the changes apply to.
+    /// Subscribes to rtnetlink notifications. Returns the monitor and the initial snapshot that its changes apply to.
     pub async fn start(
         addresses: Addresses,
         gateways: Gateways,
@@ -92,7 +92,7 @@ impl Monitor {
         Ok((monitor, snapshot))
     }
 
-    /// The next change. `None` when the monitor has ended. Cancel safe.
+    /// Waits for the next interface, address or gateway change. `None` when the monitor has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<LinkChange> {
         tokio::select! {
             biased;
@@ -102,7 +102,7 @@ impl Monitor {
     }
 }
 
-/// Publishes a view of the snapshot, such as [`HostSnapshot::ips`], whenever that view changes.
+/// Publishes a view of the host's network state, such as [`HostSnapshot::ips`], whenever that view changes.
 pub async fn watch<T: PartialEq + Send + Sync + 'static>(
     addresses: Addresses,
     gateways: Gateways,
@@ -128,7 +128,7 @@ pub async fn watch<T: PartialEq + Send + Sync + 'static>(
     Ok(receiver)
 }
 
-/// Waits for the changes in the next datagram. Cancel safe.
+/// Waits for the next rtnetlink datagram and decodes its changes. Cancel safe.
 async fn receive(subscription: &mut Subscription) -> io::Result<Vec<LinkChange>> {
     // A flood of notifications must not starve the thread's other tasks.
     tokio::task::coop::consume_budget().await;
@@ -179,7 +179,7 @@ async fn follow(
     }
 }
 
-/// Filters the changes that reach the [`Monitor`]. Does no I/O.
+/// Filters the interface, address and gateway changes that reach the [`Monitor`]. Does no I/O.
 struct Relay {
     addresses: Addresses,
     /// The index of the interface whose addresses are excluded. The socket filter drops only its IPv4 addresses.

@@ -19,7 +19,7 @@ use crate::bpf;
 /// The length of an ICMP echo message: type, code, checksum, identifier, sequence number and cookie.
 const ECHO_BYTES: usize = 16;
 
-/// The send buffer is large, because a request to a machine that is off occupies it for three seconds while the kernel waits for ARP.
+/// The send buffer is large, because a ping to a powered-off host stays queued for three seconds while the kernel waits for ARP.
 const SEND_BUFFER_BYTES: usize = 4 << 20;
 
 /// Why nodes can't be pinged.
@@ -35,7 +35,7 @@ pub enum PingError {
     Io(#[from] io::Error),
 }
 
-/// Sends echo requests and receives the answers, for one address family.
+/// Sends ICMP echo requests and receives the replies, for one IP family.
 #[derive(Debug)]
 pub struct KernelPing {
     /// A raw ICMP socket, wrapped in `UdpSocket` because it uses the same system calls.
@@ -45,7 +45,7 @@ pub struct KernelPing {
 }
 
 impl KernelPing {
-    /// Opens the socket for the family of `local`; needs a tokio runtime. `cookie` is random.
+    /// Opens a raw ICMP socket for the IP family of `local`; needs a tokio runtime. `cookie` is random and identifies our echo replies.
     pub fn open(local: IpAddr, cookie: [u8; 12]) -> Result<Self, PingError> {
         let v6 = local.is_ipv6();
         let (family, protocol) = if v6 {
@@ -63,7 +63,7 @@ impl KernelPing {
             nix::Error::EPERM | nix::Error::EACCES => PingError::NoRight,
             e => PingError::Io(e.into()),
         })?;
-        // This fails without CAP_NET_ADMIN. Such an agent pings few machines, so the default buffer is enough.
+        // `SO_SNDBUFFORCE` needs CAP_NET_ADMIN. An agent without that capability pings few hosts, so the default buffer is enough.
         let _ = setsockopt(&fd, sockopt::SndBufForce, &SEND_BUFFER_BYTES);
         let [a, b, c, d, ..] = cookie;
         bpf::attach(&fd, &bpf::echoes_with([a, b, c, d], v6))?;

@@ -45,7 +45,7 @@ impl Addresses {
 pub enum Gateways {
     /// Gateways are read from routes and nexthop objects.
     Followed,
-    /// No route is read.
+    /// No routes are read, so the snapshot has no gateways.
     Ignored,
 }
 
@@ -66,7 +66,7 @@ impl Reader {
         })
     }
 
-    /// Reads one snapshot over a temporary socket.
+    /// Reads one snapshot of the host's network state over a temporary rtnetlink socket.
     pub async fn once(addresses: Addresses, gateways: Gateways) -> io::Result<HostSnapshot> {
         let read = async { Self::open()?.snapshot(addresses, gateways).await };
         read.await.map_err(|error| {
@@ -159,15 +159,15 @@ impl Reader {
             into.extend(decode::nexthop(payload)?.map(LinkChange::Gateway));
             Ok(())
         });
-        // Linux before 5.3 refuses the request, and has no nexthop objects.
+        // Linux before 5.3 rejects `RTM_GETNEXTHOP`, and has no nexthop objects.
         match dump.await {
             Err(refusal) if refusal.raw_os_error().is_some() => Ok(()),
             result => result,
         }
     }
 
-    /// Calls `each` with the payload of every answer. A dump that a change interrupts may skip an entry, so it is repeated, and `each`
-    /// may see an entry again. If all tries are interrupted, their union is the result.
+    /// Runs an rtnetlink dump and calls `each` with every reply's payload. A dump interrupted by a change may skip an entry, so the dump is
+    /// repeated, and `each` may see duplicates. If all attempts are interrupted, their union is the result.
     async fn dump<const N: usize>(
         &mut self,
         request: RawMessage<N>,
@@ -188,7 +188,7 @@ fn link_request() -> RawMessage<LINK_HEADER_BYTES> {
     RawMessage(libc::RTM_GETLINK, [0; LINK_HEADER_BYTES], mask)
 }
 
-/// A request without attributes.
+/// Builds a netlink request without attributes.
 fn plain<const N: usize>(kind: u16, header: [u8; N]) -> RawMessage<N> {
     RawMessage(kind, header, Block::default())
 }

@@ -152,7 +152,7 @@ pub async fn rp_filter_drops(
     let mut channel = Channel::open(NETLINK_ROUTE, "rtnetlink", false)?;
     let (to, from) = (address.into(), Some(client.into()));
     match look_up(&mut channel, to, from, (libc::RTA_IIF, index), 0)? {
-        // Newer kernels answer EINVAL, whatever the reason is.
+        // An `rp_filter` drop gives EXDEV, but newer kernels return EINVAL for any drop reason.
         Err(error) if matches!(error.raw_os_error(), Some(EXDEV | EINVAL)) => Ok(true),
         route => route.map(|_| false),
     }

@@ -71,7 +71,7 @@ pub enum LinkChange {
     Address(u32, LinkAddress),
     /// An address was removed from the interface with this index.
     AddressGone(u32, IpNet),
-    /// A next hop of a route.
+    /// A route or nexthop object uses this gateway IP.
     Gateway(IpAddr),
     /// The full state, from a resync that makes up for lost notifications.
     All(HostSnapshot),
@@ -94,7 +94,7 @@ pub struct HostSnapshot {
 }
 
 impl HostSnapshot {
-    /// Applies a change. Returns whether anything other than the [leftovers](HostSnapshot::leftovers) changed.
+    /// Applies a network change. Returns true if anything changed other than a stopped agent's [leftover VIPs](HostSnapshot::leftovers).
     pub fn apply(&mut self, change: LinkChange) -> bool {
         match change {
             LinkChange::Link(link) => {
@@ -229,13 +229,13 @@ impl HostSnapshot {
         self.links.values().any(|l| l.mac == Some(mac))
     }
 
-    /// Whether an agent left this address behind when it stopped.
+    /// Whether `address` is a VIP that a stopping agent left on an interface.
     pub fn is_leftover(&self, address: IpAddr) -> bool {
         let is_on = |index: &u32| self.leftovers.contains(&(*index, address.into()));
         !self.leftovers.is_empty() && self.links.keys().any(is_on)
     }
 
-    /// The addresses that an agent left behind when it stopped, with their interface.
+    /// The VIPs that a stopping agent left behind, each with its interface index.
     pub fn leftovers(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
         self.leftovers
             .iter()

@@ -13,7 +13,7 @@ const TCP: u8 = libc::IPPROTO_TCP as u8;
 /// `TCP_ESTABLISHED` and `TCP_CLOSE_WAIT`, in which the other end may wait for data.
 const OPEN_STATES: u32 = 1 << 1 | 1 << 8;
 
-/// This machine's end of a connection.
+/// This machine's end of a TCP connection.
 #[derive(Debug)]
 pub struct Connection {
     socket: InetSocket,
@@ -35,12 +35,12 @@ fn open() -> io::Result<Channel> {
     Channel::open(NETLINK_SOCK_DIAG, "sock_diag", false).map(Channel::yielding)
 }
 
-/// The open connections whose [`Connection::ends`] are wanted. Fails without `CONFIG_INET_DIAG`.
+/// Lists the open TCP connections whose local and remote addresses match `is_wanted`. Fails without `CONFIG_INET_DIAG`.
 pub async fn list(is_wanted: impl Fn([SocketAddr; 2]) -> bool) -> io::Result<Vec<Connection>> {
     sockets(OPEN_STATES, is_wanted).await
 }
 
-/// The addresses at which programs listen on this port. Fails without `CONFIG_INET_DIAG`.
+/// The local IPs that have a TCP listener on `port`. Fails without `CONFIG_INET_DIAG`.
 pub async fn listeners(port: u16) -> io::Result<Vec<IpAddr>> {
     let all = sockets(LISTENING, |[local, _]| local.port() == port).await?;
     Ok(all.iter().map(|socket| socket.ends()[0].ip()).collect())
@@ -56,7 +56,7 @@ async fn sockets(
     Ok(found.into_iter().map(connection).collect())
 }
 
-/// Gives the owner of each connection an error, and its other end a reset. Fails without CAP_NET_ADMIN or `CONFIG_INET_DIAG_DESTROY`.
+/// Aborts TCP connections: the local process gets an error, and the peer a RST. Fails without CAP_NET_ADMIN or `CONFIG_INET_DIAG_DESTROY`.
 pub fn abort(connections: &[Connection]) -> io::Result<()> {
     let mut channel = open()?;
     for Connection { socket } in connections {

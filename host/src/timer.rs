@@ -32,7 +32,7 @@ impl Timer {
         Ok(Self { timer, watched })
     }
 
-    /// Waits for at least this time. Cancel safe: setting the timer discards an earlier expiry.
+    /// Sleeps for at least `wait`. Cancel safe: setting the timer discards an earlier expiry.
     pub async fn sleep(&mut self, wait: Duration) {
         if self.try_sleep(wait.max(MIN_WAIT)).await.is_err() {
             tokio::time::sleep(wait).await;

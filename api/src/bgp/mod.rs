@@ -15,7 +15,7 @@ use crate::crd::IpAddressPool;
 use crate::reason::Reason;
 use crate::view::Service;
 
-/// The key of an [`Input`]: a VIP, or `None` for the node's state. Both share one channel, so that they update atomically.
+/// The key of a BGP [`Input`]: a VIP, or `None` for the node's state. Both share one channel, so that they update atomically.
 pub type InputKey = Option<IpAddr>;
 
 /// An update from the speaker to BGP.
@@ -27,7 +27,7 @@ pub enum Input {
     Address(Candidate),
 }
 
-/// The state of this node and the other members, on which all routes depend.
+/// The state of this node and the other members, on which all BGP routes depend.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeContext {
     /// The BGP configuration objects.
@@ -38,7 +38,7 @@ pub struct NodeContext {
     pub is_draining: bool,
     /// Whether this node's host is shutting down.
     pub is_leaving: bool,
-    /// The other members that may announce.
+    /// The other member nodes that may announce BGP routes.
     pub others: Vec<OtherNode>,
 }
 
@@ -72,6 +72,6 @@ pub struct Candidate {
     /// This node's traffic share (its endpoint count with `externalTrafficPolicy: Local`, otherwise 1), or why it cannot serve the VIP.
     /// With share 0, this node announces the VIP only while none of `nodes` does.
     pub share: Result<u32, Reason>,
-    /// The nodes that the traffic policy allows; with the share 0, only those that rank above this node. `None`: all nodes.
+    /// The nodes that the traffic policy lets announce the VIP; if `share` is 0, only those that rank above this node. `None`: all nodes.
     pub nodes: Option<BTreeSet<SmolStr>>,
 }

@@ -14,7 +14,7 @@ use crate::problem::{Cause, Consequence, Problem, Subject};
 use crate::quote::quoted;
 use crate::{Family, Labels, ObjectKey};
 
-/// The password and the BFDProfile of a peer, with their names resolved.
+/// A BGPPeer's password and BFDProfile, resolved from the names in its spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerReferences {
     /// The TCP-MD5 password, from the BGPPeer or its Secret.
@@ -252,7 +252,7 @@ impl BgpObjects {
         problems.next().map(|problem| problem.subject)
     }
 
-    /// The broken references between the objects. Secrets are not checked, because only agents read them.
+    /// The broken references between the BGP objects. Secrets are not checked, because only agents read them.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.peers().filter_map(|peer| self.profile(peer).err()));
         let (peers, pools) = (

@@ -67,9 +67,9 @@ impl fmt::Debug for Password {
 /// The AS number that a peer must have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerAsn {
-    /// Exactly this AS number.
+    /// The peer must have exactly this AS number.
     Is(u32),
-    /// Any AS number but the node's own.
+    /// The peer may have any AS number but the node's own (eBGP).
     External,
 }
 
@@ -84,7 +84,7 @@ pub struct BgpPeer {
     pub peer_asn: PeerAsn,
     /// `peerAddress` and `peerPort`.
     pub address: SocketAddr,
-    /// `sourceAddress`.
+    /// `sourceAddress`: the source IP of the BGP connection.
     pub source: Option<IpAddr>,
     /// `routerID`.
     pub router_id: Option<Ipv4Addr>,
@@ -96,11 +96,11 @@ pub struct BgpPeer {
     pub connect_time: Option<Duration>,
     /// Selects the nodes that peer with this router; if empty, all nodes.
     pub node_selectors: Vec<LabelSelector>,
-    /// `password`.
+    /// `password`: the TCP-MD5 key.
     pub password: Password,
-    /// The name in `passwordSecret`.
+    /// `passwordSecret`: the name of the Secret with the TCP-MD5 key.
     pub secret: Option<String>,
-    /// The name in `bfdProfile`.
+    /// `bfdProfile`: the name of the peer's BFDProfile.
     pub bfd_profile: Option<String>,
     /// `enableGracefulRestart`.
     pub graceful_restart: bool,

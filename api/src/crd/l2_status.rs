@@ -37,7 +37,7 @@ pub struct Interface {
 }
 
 impl L2Status {
-    /// Reads the status from an object's fields (those other than the metadata); `None` if there is no readable status.
+    /// Reads the status from a ServiceL2Status object's fields (those other than the metadata); `None` if there is no readable status.
     pub fn of(object: &Value) -> Option<Self> {
         serde_json::from_value(object.get("status")?.clone()).ok()
     }

@@ -30,7 +30,7 @@ pub struct IpAddressPool {
     pub labels: Labels,
     /// `spec.addresses`, parsed, in order. The ranges of a pool never overlap.
     pub ranges: Vec<AddressRange>,
-    /// Whether Services that name no pool get addresses from this one.
+    /// Whether Services that name no pool get IPs from this pool.
     pub auto_assign: bool,
     /// Skip addresses that end in .0 or .255.
     pub avoid_buggy_ips: bool,

@@ -30,7 +30,7 @@ pub enum RangeError {
     /// The input is a single IP without a prefix length.
     #[error("{text} is a single address: write {cidr}")]
     Single {
-        /// The quoted input.
+        /// The invalid range, quoted for the error message.
         text: String,
         /// The equivalent /32 or /128 CIDR.
         cidr: String,
@@ -41,7 +41,7 @@ pub enum RangeError {
     /// The first address comes after the last.
     #[error("{text} runs backwards: write {first}-{last}")]
     Backwards {
-        /// The quoted input.
+        /// The invalid range, quoted for the error message.
         text: String,
         /// The lower address.
         first: IpAddr,
@@ -54,7 +54,7 @@ pub enum RangeError {
     /// The range contains loopback, multicast or unspecified addresses.
     #[error("{text} holds {address}, which no Service can have: leave it out")]
     Unusable {
-        /// The quoted input.
+        /// The invalid range, quoted for the error message.
         text: String,
         /// The first unusable IP in the range.
         address: IpAddr,
@@ -161,7 +161,7 @@ impl AddressRange {
             && address <= self.last
     }
 
-    /// The number of addresses. For all of IPv6 it is one too low, because the true number does not fit.
+    /// The number of IPs in the range. Saturates at `u128::MAX` for the whole IPv6 address space.
     pub fn len(&self) -> u128 {
         ip_bits(self.last)
             .saturating_sub(ip_bits(self.first))
@@ -173,7 +173,7 @@ impl AddressRange {
         false
     }
 
-    /// The address at this offset from the first.
+    /// The IP at offset `index` in the range, or `None` past the end.
     pub fn nth(&self, index: u128) -> Option<IpAddr> {
         let at = ip_bits(self.first).checked_add(index)?;
         if at > ip_bits(self.last) {

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use super::owner::Place;
 use crate::small_set::SmallSet;
 
-/// The sorted holders of each IP. An IP without holders has no entry.
+/// The sorted objects that use each IP. An unused IP has no entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Holders<T>(BTreeMap<IpAddr, SmallSet<T>>);
 
@@ -26,7 +26,7 @@ impl<T: Ord + Clone> Holders<T> {
         self.0.contains_key(&addr)
     }
 
-    /// Every (IP, holder) pair within `span`.
+    /// Every IP within `span`, paired with each object that uses the IP.
     pub(super) fn within(
         &self,
         span: RangeInclusive<IpAddr>,

@@ -118,7 +118,7 @@ impl Ownership {
         of_node.or_else(|| self.cluster_ranges.containing(addr))
     }
 
-    /// Whether a Node or member other than `own` has the address.
+    /// Whether a Node or member other than `own` has the IP `addr`.
     pub fn is_of_another_node(&self, addr: IpAddr, own: &str) -> bool {
         let names = self.nodes.of(addr);
         names.chain(self.members.get(&addr)).any(|name| name != own)
@@ -229,7 +229,7 @@ impl Ownership {
         owned.map(|(addr, _)| Place::Address(*addr)).collect()
     }
 
-    /// Records that a Node was added, changed or deleted.
+    /// Records that a Node was added, changed or deleted. Returns the affected IPs and CIDRs.
     pub fn set_node(&mut self, old: Option<&Node>, new: Option<&Node>) -> Vec<Place> {
         let Some(node) = old.or(new) else {
             return Vec::new();
@@ -271,7 +271,7 @@ impl Ownership {
         changed.into_iter().map(Place::Address).collect()
     }
 
-    /// Records that a Pod was added, changed or deleted. A finished Pod no longer owns its IPs.
+    /// Records that a Pod was added, changed or deleted. A finished Pod no longer owns its IPs. Returns the affected IPs.
     pub fn set_pod(&mut self, old: Option<&Pod>, new: Option<&Pod>) -> Vec<Place> {
         let Some(pod) = old.or(new) else {
             return Vec::new();
@@ -283,14 +283,14 @@ impl Ownership {
         self.pods.update(&pod.key, &addresses(old), &addresses(new))
     }
 
-    /// Sets the cluster-wide pod CIDRs.
+    /// Sets the cluster-wide pod CIDRs. Returns the CIDRs that were added or removed.
     pub fn set_cluster_ranges(&mut self, nets: &[IpNet]) -> Vec<Place> {
         let before = self.cluster_ranges.nets();
         let after = nets.iter().map(IpNet::trunc).collect();
         self.cluster_ranges.update(&before, &after)
     }
 
-    /// Records that a ServiceCIDR was added, changed or deleted.
+    /// Records that a ServiceCIDR was added, changed or deleted. Returns the affected CIDRs.
     pub fn set_service_cidr(&mut self, name: &str, nets: Option<&[IpNet]>) -> Vec<Place> {
         let after: BTreeSet<IpNet> = nets.into_iter().flatten().map(IpNet::trunc).collect();
         let before = if after.is_empty() {
@@ -307,17 +307,17 @@ impl Ownership {
         self.service_ranges.nets()
     }
 
-    /// Sets the gateways in this machine's routes.
+    /// Sets the gateways in this machine's routes. Returns the IPs that were added or removed.
     pub fn set_gateways(&mut self, gateways: BTreeSet<IpAddr>) -> Vec<Place> {
         self.local.set_gateways(gateways)
     }
 
-    /// Sets the networks to which this machine is connected.
+    /// Sets this host's directly connected networks. Returns the affected IPs and CIDRs.
     pub fn set_connected(&mut self, connected: Connected) -> Vec<Place> {
         self.local.set_connected(connected)
     }
 
-    /// Sets the addresses on this machine's interfaces.
+    /// Sets the addresses on this machine's interfaces. Returns the IPs that were added or removed.
     pub fn set_interfaces(&mut self, addresses: BTreeSet<IpAddr>) -> Vec<Place> {
         self.local.set_interfaces(addresses)
     }
@@ -332,12 +332,12 @@ impl Ownership {
         self.services.contains(addr)
     }
 
-    /// Sets this host's subnets. Subnets of one or two IPs reserve no network or broadcast address (RFC 3021).
+    /// Sets this host's subnets. Subnets of one or two IPs reserve no network or broadcast address (RFC 3021). Returns the changed CIDRs.
     pub fn set_subnets(&mut self, subnets: BTreeSet<IpNet>) -> Vec<Place> {
         self.local.set_subnets(subnets)
     }
 
-    /// Sets the IPs on which members listen. These count as node IPs even without a Node object.
+    /// Sets the IPs on which agents listen, which count as node IPs even without a Node object. Returns the affected IPs.
     pub fn set_members(&mut self, members: BTreeMap<IpAddr, String>) -> Vec<Place> {
         let old = std::mem::replace(&mut self.members, members);
         let (old, new) = (&old, &self.members);
@@ -346,12 +346,12 @@ impl Ownership {
         changed.copied().map(Place::Address).collect()
     }
 
-    /// Sets or clears the MAC address of the LAN host that uses `addr`.
+    /// Sets or clears the MAC address of the LAN host that uses `addr`. Returns `addr` if the MAC changed.
     pub fn set_host(&mut self, addr: IpAddr, host: Option<LinkAddress>) -> Vec<Place> {
         set_entry(&mut self.hosts, addr, host)
     }
 
-    /// Sets or clears the owner that a node reported for `addr`.
+    /// Sets or clears the owner that a node reported for `addr`. Returns `addr` if the owner changed.
     pub fn set_found(&mut self, addr: IpAddr, owner: Option<Owner>) -> Vec<Place> {
         set_entry(&mut self.reported, addr, owner)
     }

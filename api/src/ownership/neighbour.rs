@@ -25,7 +25,7 @@ impl fmt::Display for LinkAddress {
 /// The neighbour table entries that have a link-layer address, by IP address.
 pub type Neighbours = BTreeMap<IpAddr, LinkAddress>;
 
-/// The link-layer addresses of the members.
+/// The link-layer addresses of the member nodes in the neighbour table.
 pub fn members(
     neighbours: &Neighbours,
     is_member: impl Fn(IpAddr) -> bool,

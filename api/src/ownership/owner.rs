@@ -99,7 +99,7 @@ impl fmt::Display for Owner {
     }
 }
 
-/// Addresses whose owners may have changed.
+/// An IP or CIDR whose owners may have changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// One address.

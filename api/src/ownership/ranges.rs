@@ -48,7 +48,7 @@ impl Ranges {
         changed.copied().map(Place::Range).collect()
     }
 
-    /// The widest range that contains the address.
+    /// The widest CIDR in the set that contains `addr`.
     pub fn containing(&self, addr: IpAddr) -> Option<IpNet> {
         let six = addr.is_ipv6();
         let lengths = self.lengths.range((six, 0)..=(six, u8::MAX));
@@ -58,7 +58,7 @@ impl Ranges {
         })
     }
 
-    /// All ranges.
+    /// All CIDRs in the set.
     pub fn nets(&self) -> BTreeSet<IpNet> {
         self.lengths
             .values()

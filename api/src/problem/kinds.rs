@@ -5,17 +5,17 @@
 
 // Agent and controller
 
-/// A member cannot write its assignments, so it takes part in no new ones.
+/// A node cannot save its IP assignments to disk, so it takes no part in new assignments.
 pub const CANNOT_SAVE: &str = "CannotSave";
-/// Another member has other manifests.
+/// Another member node's manifests differ from this node's.
 pub const MANIFESTS_DIFFER: &str = "ManifestsDiffer";
-/// No controller is in charge, so no Service gets an address.
+/// No controller is active, so no Service gets a load-balancer IP.
 pub const NO_CONTROLLER: &str = "NoController";
 /// An option or a field has no effect in this set-up.
 pub const NO_EFFECT: &str = "NoEffect";
 /// A port for health checks cannot be opened.
 pub const NO_HEALTH_PORT: &str = "NoHealthPort";
-/// The members' key is missing or unreadable.
+/// The shared key that authenticates agents to each other is missing or unreadable.
 pub const NO_KEY: &str = "NoKey";
 /// The port for metrics cannot be opened.
 pub const NO_METRICS_PORT: &str = "NoMetricsPort";
@@ -30,65 +30,65 @@ pub const WAITS: &str = "Waits";
 
 // Members
 
-/// The node hears no other member.
+/// The node receives no messages from any other agent.
 pub const ALONE: &str = "Alone";
-/// The node does not hear some live members.
+/// The node receives no messages from some live agents.
 pub const APART: &str = "Apart";
 /// The node receives nothing from the network.
 pub const DEAF: &str = "Deaf";
-/// Datagrams from an address are rejected, for example for a wrong key.
+/// Agent-to-agent datagrams from an IP are rejected, for example for a wrong key.
 pub const DROPPED: &str = "Dropped";
-/// A member sent an impossibly high number.
+/// Another agent sent an impossibly high protocol counter, such as an epoch or round number.
 pub const LEAP: &str = "Leap";
-/// Some live members do not hear the node.
+/// Some live agents receive no messages from this node.
 pub const MISSED: &str = "Missed";
-/// No other member hears the node.
+/// No other agent receives this node's messages.
 pub const MUTE: &str = "Mute";
 /// The interface to the other members is down.
 pub const NO_CARRIER: &str = "NoCarrier";
-/// The node's own address is unknown.
+/// The node IP for agent-to-agent traffic is unknown.
 pub const NO_MEMBER_ADDRESS: &str = "NoMemberAddress";
-/// The members' UDP port cannot be opened.
+/// The UDP port for agent-to-agent traffic cannot be opened.
 pub const NO_MEMBER_PORT: &str = "NoMemberPort";
-/// The node cannot ping members whose agent is away.
+/// The node cannot ping other nodes whose agents are unavailable.
 pub const NO_PING: &str = "NoPing";
-/// Some members still use the previous key.
+/// Some agents still authenticate with the previous shared key.
 pub const OLD_KEY: &str = "OldKey";
-/// Several members have the same address.
+/// Several member nodes have the same node IP.
 pub const ONE_ADDRESS: &str = "OneAddress";
-/// Some members listen in the other IP family.
+/// Some agents listen in a different IP family than this agent.
 pub const OTHER_FAMILY: &str = "OtherFamily";
-/// The agent is often late, so a fail-over from its node takes longer.
+/// The agent often stalls, so a failover from its node takes longer.
 pub const SLOW: &str = "Slow";
-/// The other proxy on the node does not serve.
+/// The node's external service proxy, such as kube-proxy, is not serving.
 pub const UNSERVED: &str = "Unserved";
 
 // Layer 2
 
-/// An interface has a Service's address, so the kernel answers for it.
+/// A VIP is configured on an interface, so the kernel answers ARP or NDP for the VIP.
 pub const CARRIED: &str = "Carried";
-/// Another station claims an announced address.
+/// Another LAN host claims an announced VIP.
 pub const CONFLICT: &str = "Conflict";
-/// An interface reaches less of its LAN than other members do.
+/// An interface reaches fewer hosts on its LAN than other member nodes do.
 pub const CUT_OFF: &str = "CutOff";
 /// The kernel answers ARP for addresses that another proxy has added.
 pub const KERNEL_ANSWERS: &str = "KernelAnswers";
 /// ARP and neighbour discovery cannot be answered on an interface.
 pub const NO_ARP: &str = "NoArp";
-/// Members no longer answer on a LAN, and either side may be cut off.
+/// Other member nodes no longer respond on a LAN, and either they or this node may be disconnected.
 pub const SPLIT_LAN: &str = "SplitLan";
 
 // BGP
 
 /// BFD cannot start, or the peer does not answer it.
 pub const BFD_UNAVAILABLE: &str = "BFDUnavailable";
-/// A peer gets no routes of one IP family.
+/// A BGP peer gets no routes of one IP family.
 pub const BGP_FAMILY_MISSING: &str = "BGPFamilyMissing";
-/// The session with a peer is not established.
+/// The BGP session with a peer is not established.
 pub const BGP_SESSION_DOWN: &str = "BGPSessionDown";
 /// A node or the controller reports that it cannot read, write or use an object.
 pub const INVALID: &str = "Invalid";
-/// The agent started with an unusable peer or advertisement, and stays unready.
+/// The agent started with an unusable BGP peer or advertisement, and stays unready.
 pub const NOT_READY: &str = "NotReady";
 
 // Proxy
@@ -101,17 +101,17 @@ pub const FILTERED_BRIDGE: &str = "FilteredBridge";
 pub const FILTERED_NODE_PORTS: &str = "FilteredNodePorts";
 /// Something removed or replaced a part of the datapath, which ferrolb restores.
 pub const FLUSHED: &str = "Flushed";
-/// The kernel refused a change, which is tried again.
+/// The kernel rejected a datapath change, which the agent will retry.
 pub const KERNEL_REFUSES: &str = "KernelRefuses";
-/// kube-proxy runs beside ferrolb's proxy.
+/// kube-proxy runs alongside ferrolb's proxy.
 pub const KUBE_PROXY_RUNS: &str = "KubeProxyRuns";
 /// Old rules of kube-proxy are still in the kernel.
 pub const LEFT_BY_KUBE_PROXY: &str = "LeftByKubeProxy";
 /// Session affinity does not hold across all addresses of a Service.
 pub const LOOSE_AFFINITY: &str = "LooseAffinity";
-/// A Service loses new connections.
+/// New connections to a Service are failing.
 pub const LOST_CONNECTIONS: &str = "LostConnections";
-/// Foreign connection marks limit session affinity to each address.
+/// Another program sets conntrack marks, so session affinity applies separately to each of a Service's IPs.
 pub const MARKED_CONNECTIONS: &str = "MarkedConnections";
 /// All firewall marks for externalTrafficPolicy Local are in use.
 pub const NO_MARKS: &str = "NoMarks";
@@ -119,9 +119,9 @@ pub const NO_MARKS: &str = "NoMarks";
 pub const NO_SCHEDULER: &str = "NoScheduler";
 /// A firewall drops traffic of Services.
 pub const PACKET_FILTER: &str = "PacketFilter";
-/// A kernel table that connections fill is nearly full.
+/// A kernel table that grows with connections, such as conntrack, is nearly full.
 pub const TABLE_NEARLY_FULL: &str = "TableNearlyFull";
-/// A Service has more endpoints than a node serves, or more refusals than it lists. Or a Lease has no room for more problems.
+/// A Service exceeds a node's limit on endpoints or on reported problems, or a Lease has no room for more problems.
 pub const TOO_MANY: &str = "TooMany";
 /// The table for session affinity overflowed, and clients were forgotten.
 pub const TOO_MANY_CLIENTS: &str = "TooManyClients";
@@ -131,7 +131,7 @@ pub const UNFILTERED_BRIDGE: &str = "UnfilteredBridge";
 pub const UNKNOWN_SCHEDULER: &str = "UnknownScheduler";
 /// All endpoints of a Service are on unreachable nodes.
 pub const UNREACHABLE_ENDPOINTS: &str = "UnreachableEndpoints";
-/// A node cannot be reached, so its endpoints are left out.
+/// A node cannot be reached, so its endpoints are excluded from load balancing.
 pub const UNREACHABLE_NODE: &str = "UnreachableNode";
 /// The scheduler ignores the endpoints' weights.
 pub const UNUSED_WEIGHTS: &str = "UnusedWeights";
@@ -144,12 +144,12 @@ pub const DIRECT_PATH_FAILED: &str = "DirectPathFailed";
 pub const NO_DIRECT_FORWARDING: &str = "NoDirectForwarding";
 /// Too few endpoints can take direct forwarding, so NAT is used.
 pub const NO_DIRECT_TARGET: &str = "NoDirectTarget";
-/// Direct forwarding has no room for another set of targets.
+/// Direct forwarding has reached its limit on distinct sets of target nodes.
 pub const TOO_MANY_DIRECT_GROUPS: &str = "TooManyDirectGroups";
 
 // Control plane
 
 /// A member's API server is down or not ready.
 pub const API_SERVER_UNREADY: &str = "ApiServerUnready";
-/// This member cannot hold the address of the API servers.
+/// This node cannot hold the control-plane VIP.
 pub const CANNOT_HOLD: &str = "CannotHold";

@@ -13,7 +13,7 @@ pub fn is_tenants(kind: Option<Kind>) -> bool {
     matches!(kind, Some(Kind::Service | Kind::EndpointSlice | Kind::Pod))
 }
 
-/// The marker for a list that was truncated at [`MAX_PROBLEMS`].
+/// The final entry of a problem list that was truncated at [`MAX_PROBLEMS`].
 fn more() -> Problem {
     let (what, most) = (Excess::Problems, MAX_PROBLEMS);
     Problem::new(Subject::Input, Cause::TooMany { what, most })
@@ -71,7 +71,7 @@ pub fn news(these: &[Problem], others: &[Problem]) -> Vec<Problem> {
     new.collect()
 }
 
-/// The maximum number of log lines per cause. A larger group becomes one line that names this many additional subjects.
+/// The maximum number of log lines per cause. More problems with one cause are merged into a line that names this many extra subjects.
 const MAX_LINES_PER_CAUSE: usize = 3;
 
 /// Formats problems as log lines, merging large groups with the same cause. Returns at most [`MAX_PROBLEMS`] lines,

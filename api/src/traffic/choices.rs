@@ -20,7 +20,7 @@ use crate::view::{Endpoint, EndpointPort, EndpointSlice, Protocol, Service, Serv
 #[cfg(test)]
 mod tests;
 
-/// The most endpoints that the choices of one Service consider in one family, counted once for each choice.
+/// The maximum number of endpoints considered per Service and IP family, summed over its ports' distinct endpoint selections.
 pub const MAX_ENDPOINTS: usize = 100_000;
 
 /// The endpoints of one Service in one family, for each of its ports.
@@ -31,21 +31,21 @@ pub struct Choices<'a> {
     limited_to: Option<usize>,
 }
 
-/// The endpoints of one port.
+/// The endpoint selection and target ports for one Service port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chosen {
-    /// The index into [`Choices::shared`].
+    /// The index of this port's endpoint selection in [`Choices::shared`].
     pub choice: usize,
     /// The target port numbers.
     pub numbers: Numbers,
 }
 
-/// The target port numbers of a port, each once, in order. A target of a choice has the index of its number in place of its port.
+/// A Service port's sorted, distinct target ports. In a shared endpoint selection, each endpoint's port field is an index into this list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Numbers(SmallVec<[u16; 4]>);
 
 impl Numbers {
-    /// The address and port of a target, from its address in a choice.
+    /// Returns an endpoint's IP and target port. The port field of `addr` is an index into this list of target ports.
     pub fn resolve(&self, addr: SocketAddr) -> SocketAddr {
         let number = self.0.get(usize::from(addr.port()));
         SocketAddr::new(addr.ip(), number.copied().unwrap_or_default())
@@ -53,7 +53,7 @@ impl Numbers {
 }
 
 impl<'a> Choices<'a> {
-    /// For every port of a Service, chooses what [`select`](super::select) would choose for it, within the limit.
+    /// Selects the endpoints for every Service port as [`select`](super::select) would, up to `MAX_ENDPOINTS`.
     pub fn new(
         slices: impl Iterator<Item = &'a EndpointSlice>,
         service: &Service,
@@ -88,7 +88,8 @@ impl<'a> Choices<'a> {
         }
     }
 
-    /// Chooses again without some endpoints, wherever another one is left. The other arguments are those of [`Choices::new`].
+    /// Reselects endpoints without those that match `is_left_out`, unless a port would have none left. The other arguments are as in
+    /// [`Choices::new`].
     pub fn leave_out(
         &mut self,
         is_left_out: impl Fn(&Endpoint) -> bool,
@@ -103,36 +104,36 @@ impl<'a> Choices<'a> {
         }
     }
 
-    /// The distinct choices. Pass the addresses of their targets to [`Numbers::resolve`].
+    /// The distinct endpoint selections that the Service's ports share. [`Numbers::resolve`] gives each endpoint's target port.
     pub fn shared(&self) -> &[Selection<'a>] {
         &self.shared
     }
 
-    /// Whether a port, by its index, has an endpoint for new connections.
+    /// Whether the Service port at index `port` has an endpoint for new connections.
     pub fn serves(&self, port: usize) -> bool {
         let choice = self.ports.get(port).and_then(|p| self.shared.get(p.choice));
         choice.is_some_and(|selection| !selection.cluster.is_empty())
     }
 
-    /// What each port of the Service uses, in port order.
+    /// The endpoint selection and target ports of each Service port, in `spec.ports` order.
     pub fn ports(&self) -> &[Chosen] {
         &self.ports
     }
 
-    /// How many endpoints of each choice were considered, if there were too many.
+    /// The cap on endpoints per selection, or `None` if the Service is within `MAX_ENDPOINTS`.
     pub fn limited_to(&self) -> Option<usize> {
         self.limited_to
     }
 }
 
-/// The port lists that contain a port, each with the index of its number there. Ports for which this is the same have the same endpoints.
+/// The (EndpointSlice port list index, target port index) pairs for a Service port. Ports with equal pairs have the same endpoints.
 type Served = Vec<(usize, u16)>;
 
-/// The slices of a Service, grouped by port list.
+/// A Service's EndpointSlices, grouped by identical `ports` lists.
 struct Lists<'a> {
-    /// The lists in which a port appears, and its numbers there.
+    /// For each port name and protocol: the index of every EndpointSlice port list that has the port, and its target port in that list.
     numbers: HashMap<(&'a str, Protocol), Vec<(usize, u16)>>,
-    /// The endpoints under each list, with their position in all slices.
+    /// The endpoints for each distinct EndpointSlice port list, with their position across all slices.
     endpoints: Vec<Vec<(usize, Target<'a>)>>,
 }
 
@@ -169,7 +170,7 @@ impl<'a> Lists<'a> {
         lists
     }
 
-    /// Where a port is served, and its numbers.
+    /// Returns the EndpointSlice port lists that contain `port`, and its distinct target ports.
     fn serve(&self, port: &ServicePort) -> (Served, Numbers) {
         let name = (port.name.as_str(), port.protocol);
         let served = self.numbers.get(&name).map_or(&[][..], Vec::as_slice);
@@ -179,7 +180,7 @@ impl<'a> Lists<'a> {
         let index = |number| numbers.binary_search(&number).unwrap_or_default();
         let mut served: Served = served
             .iter()
-            // There are no more numbers than ports.
+            // The index fits in a `u16`, because the target ports are distinct `u16` values.
             .map(|(list, number)| (*list, u16::try_from(index(*number)).unwrap_or_default()))
             .collect();
         served.dedup();
@@ -194,7 +195,7 @@ impl<'a> Lists<'a> {
         served.iter().map(|(list, _)| self.of(*list).len()).sum()
     }
 
-    /// Orders the endpoints so that the first ones are the best to keep. Of equally good ones, every node keeps others.
+    /// Sorts ready and local endpoints first, for truncation. Ties are broken by a per-node hash, so nodes keep different endpoints.
     fn put_best_first(&mut self, node: &str) {
         for endpoints in &mut self.endpoints {
             endpoints.sort_by_cached_key(|(_, target)| {
@@ -205,7 +206,7 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// The targets of a choice, each address and number once, in order. `most`: how many of them are considered.
+    /// The endpoints of the port lists in `served`, sorted and deduplicated by IP and target port. `most` caps how many are considered.
     fn targets(&self, served: &Served, most: Option<usize>) -> Vec<Target<'a>> {
         let each = most.map_or(usize::MAX, |most| (most / served.len().max(1)).max(1));
         let mut targets: Vec<(usize, Target<'a>)> = Vec::new();

@@ -28,28 +28,28 @@ pub type LeftOut = BTreeMap<SmolStr, Vec<IpAddr>>;
 /// One endpoint for one Service port, with its target port resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Target<'a> {
-    /// Address and port of the server.
+    /// The endpoint's IP and target port.
     pub addr: SocketAddr,
     /// The endpoint as Kubernetes describes it.
     pub endpoint: &'a Endpoint,
-    /// Whether it runs on the node that asks.
+    /// Whether the endpoint runs on the node for which endpoints are being selected.
     pub local: bool,
 }
 
 /// The endpoints that a node may use for a Service port. All lists are ordered by address and port.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Selection<'a> {
-    /// Under policy Cluster. It is empty exactly when no endpoint is usable anywhere, whatever the Service's policies are.
+    /// The endpoints for traffic policy Cluster. Empty exactly when no endpoint is usable anywhere, whatever the Service's policies are.
     pub cluster: Vec<Target<'a>>,
-    /// Under policy Local; empty for a Service without Local traffic.
+    /// The endpoints for traffic policy Local; empty for a Service without Local traffic.
     pub local: Vec<Target<'a>>,
-    /// Present in the slices but in neither list: not ready, terminating while others are ready, or preferred for another node or
-    /// zone. Their existing connections continue.
+    /// The endpoints in neither `cluster` nor `local`: not ready, terminating while others are ready, or hinted for another node or zone.
+    /// Their existing connections survive.
     pub draining: Vec<Target<'a>>,
 }
 
 impl<'a> Selection<'a> {
-    /// Whether [`Selection::drained`] includes a target of this selection.
+    /// Whether the endpoint `target` keeps its connections but gets no new ones with `policy`; see [`Selection::drained`].
     pub fn is_drained(&self, policy: TrafficPolicy, target: &Target<'_>) -> bool {
         let has = |list: &[Target<'a>]| list.binary_search_by_key(&target.addr, |t| t.addr).is_ok();
         match policy {
@@ -58,8 +58,8 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// The targets that a virtual server under this policy keeps but sends no new connections to: all that are present but not
-    /// chosen; under Local, only this node's. (Unlike `draining`, this includes targets that the *other* policy still uses.)
+    /// The endpoints that keep their connections but get no new ones with `policy`; with Local, only this node's endpoints. Unlike
+    /// `draining`, this includes endpoints that the *other* traffic policy still uses.
     pub fn drained(&self, policy: TrafficPolicy) -> impl Iterator<Item = &Target<'a>> {
         let chosen = reachable(self, policy);
         let other = match policy {
@@ -77,9 +77,8 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Which of several entries for one address and port counts; the least one does. A pod that takes over the address of an old one
-/// counts before it, in whatever slices they are (Kubernetes API, EndpointSlice: consumers must expect duplicates; kube-proxy
-/// since 1.36). Of equally good ones, a local one counts.
+/// Ranks duplicate endpoints with the same IP and port; the lowest rank wins. A ready pod that reuses an old pod's IP wins, whichever
+/// EndpointSlices list them (the Kubernetes API allows duplicates; kube-proxy does the same since 1.36). A local endpoint wins a tie.
 pub(crate) fn precedence(target: &Target<'_>) -> (u8, bool) {
     let endpoint = target.endpoint;
     let usable = match (endpoint.ready, endpoint.serving && endpoint.terminating) {
@@ -90,7 +89,7 @@ pub(crate) fn precedence(target: &Target<'_>) -> (u8, bool) {
     (usable, !target.local)
 }
 
-/// `all`: every target once, ordered by address and port.
+/// Selects the endpoints that `node` may use with each traffic policy. `all` must be sorted by IP and port, without duplicates.
 pub(crate) fn choose<'a>(
     all: &[Target<'a>],
     service: &Service,
@@ -128,7 +127,7 @@ pub(crate) fn choose<'a>(
     }
 }
 
-/// The choice as if some endpoints were gone, except that these drain. `None`: no endpoint would be left.
+/// Reselects endpoints, and drains those that match `is_left_out`. Returns `None` if no usable endpoint would remain.
 fn choose_without<'a>(
     selection: &Selection<'a>,
     is_left_out: impl Fn(&Endpoint) -> bool,
@@ -145,7 +144,7 @@ fn choose_without<'a>(
     (!chosen.cluster.is_empty()).then_some(chosen)
 }
 
-/// What the hints of all ready endpoints together require.
+/// The node or zone restriction that results from the topology hints of all ready endpoints.
 enum Topology<'n> {
     SameNode(&'n str),
     SameZone(&'n str),
@@ -162,7 +161,7 @@ impl Topology<'_> {
     }
 }
 
-/// The names in one kind of hints of an endpoint.
+/// The node names or zone names in an endpoint's topology hints, as selected by `of`.
 fn names(endpoint: &Endpoint, of: fn(&Hints) -> &Vec<SmolStr>) -> &[SmolStr] {
     endpoint.hints.as_ref().map_or(&[], |hints| of(hints))
 }
@@ -182,7 +181,7 @@ fn topology<'n>(all: &[Target<'_>], node: &'n str, zone: Option<&'n str>) -> Top
     }
 }
 
-/// The endpoints that receive new connections under a policy.
+/// The endpoints that receive new connections with the given traffic policy.
 pub fn reachable<'s, 'a>(selection: &'s Selection<'a>, policy: TrafficPolicy) -> &'s [Target<'a>] {
     match policy {
         TrafficPolicy::Cluster => &selection.cluster,
@@ -190,7 +189,7 @@ pub fn reachable<'s, 'a>(selection: &'s Selection<'a>, policy: TrafficPolicy) ->
     }
 }
 
-/// Why an endpoint is or is not used under a policy.
+/// Why an endpoint is or is not used with the given traffic policy.
 pub fn endpoint_reason(
     selection: &Selection<'_>,
     policy: TrafficPolicy,

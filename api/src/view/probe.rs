@@ -27,7 +27,7 @@ pub struct Probe {
     pub failure_threshold: u32,
 }
 
-/// The request of `httpGet`.
+/// The request of an `httpGet` readiness probe.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HttpGet {
     /// The scheme is HTTPS.

@@ -103,7 +103,7 @@ pub struct ServicePort {
     pub name: SmolStr,
     /// The transport protocol.
     pub protocol: Protocol,
-    /// Port on the service addresses, 1 to 65535.
+    /// Port on the Service's IPs, 1 to 65535.
     pub port: u16,
     /// Port on the pods.
     pub target_port: TargetPort,
@@ -132,7 +132,7 @@ pub struct IngressPort {
 }
 
 impl IngressPort {
-    /// The `error` of a port that clashes.
+    /// The `error` in a Service's port status if another Service uses the same port on the shared IP.
     pub const CLASH: &str = "ferrolb.io/PortClash";
 }
 

@@ -26,11 +26,11 @@ pub use packet::State;
 use session::Session;
 use socket::Listener;
 
-/// How long BFD runs before the first BGP connection. The router may still have the BFD session of the previous agent, and when that
-/// goes down, it ends whichever BGP session it has by then.
+/// How long BFD runs before the first BGP connection. The router may still have the previous agent's BFD session, and when that session
+/// goes down, the router also closes its current BGP session.
 pub(crate) const HEAD_START: Duration = Duration::from_secs(2);
-/// How long a new session stays in AdminDown, so that BGP is up first: FRR 8 ends its first BGP session if BFD is up already. The time is
-/// fixed, because other routers wait for BFD before they accept BGP.
+/// How long a new BFD session stays in AdminDown, so that BGP is up first: FRR 8 ends its first BGP session if BFD is up already. The time
+/// is fixed, because other routers wait for BFD before they accept BGP.
 const START_DELAY: Duration = HEAD_START.saturating_mul(2);
 /// The maximum number of packets read from one socket before the timers run.
 const MAX_BURST_PACKETS: usize = 256;
@@ -60,17 +60,17 @@ pub type Peers = BTreeMap<IpAddr, Settings>;
 /// The status of the BFD session with one router.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// The session's state.
+    /// The BFD session's state.
     pub state: State,
-    /// How many times the detection time has expired while the session was up.
+    /// How many times the BFD detection time has expired while the session was up.
     pub failures: u64,
-    /// The session has been down for long enough to be reported.
+    /// Whether the BFD session has been down for long enough to be reported as a problem.
     pub is_unheard: bool,
-    /// Why the session cannot run.
+    /// Why the BFD session cannot run.
     pub error: Option<String>,
 }
 
-/// The status of each session, by the router's address.
+/// The status of each BFD session, by router IP.
 pub type Report = BTreeMap<IpAddr, Status>;
 
 struct Watched {
@@ -249,7 +249,7 @@ pub async fn run(mut wanted: watch::Receiver<Peers>, report: watch::Sender<Repor
             () = until(deadline) => {}
         }
     }
-    // Keep sending during the delay: a router's detection time may be as short as 20 ms.
+    // Keep sending BFD packets until AdminDown is signalled: a router's detection time may be as short as 20 ms.
     let end = Instant::now() + ADMIN_DOWN_DELAY;
     while Instant::now() < end {
         sessions.receive();

@@ -73,7 +73,7 @@ impl Packet {
         .concat()
     }
 
-    /// Parses a packet. Returns `None` for one that must be discarded (section 6.8.6).
+    /// Parses a BFD control packet. Returns `None` if the packet must be discarded (RFC 5880, section 6.8.6).
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let [
             [first, flags, detect_multiplier, length],

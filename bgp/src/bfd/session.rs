@@ -17,7 +17,7 @@ use super::packet::{Packet, State};
 /// The minimum transmit interval while a session is not up (RFC 5880, section 6.8.3).
 const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Diagnostic codes.
+/// BFD diagnostic codes (RFC 5880, section 4.1).
 const DETECTION_TIME_EXPIRED: u8 = 1;
 const NEIGHBOR_SIGNALED_DOWN: u8 = 3;
 const ADMINISTRATIVELY_DOWN: u8 = 7;
@@ -34,7 +34,7 @@ pub(super) struct Session {
     discriminator: u32,
     /// The last received packet and its arrival time. Cleared when the detection time expires.
     remote: Option<(Packet, Instant)>,
-    /// When the last packet was sent, and the percentage of the interval to wait after it.
+    /// When the last periodic BFD packet was sent, and the jittered percentage of the transmit interval to wait before the next.
     sent: Option<(Instant, u32)>,
     owes_final: bool,
     /// How many times the detection time has expired in Up. A router that signals Down is not counted: it is alive and can end BGP itself,
@@ -139,7 +139,7 @@ impl Session {
         Some(heard + required.max(remote.desired_min_tx) * u32::from(remote.detect_multiplier))
     }
 
-    /// When the next periodic packet is due (section 6.8.7). A longer transmit interval applies only after the Poll Sequence.
+    /// When the next periodic packet is due (RFC 5880, section 6.8.7). A longer transmit interval applies only after the Poll Sequence.
     fn send_deadline(&self, now: Instant) -> Option<Instant> {
         let desired = self.confirmed.map_or(self.intervals().0, |(before, _)| {
             before.min(self.intervals().0)

@@ -14,9 +14,9 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// The lowest source port.
+/// The lowest UDP source port for BFD packets (RFC 5881).
 const FIRST_SOURCE_PORT: u16 = 49152;
-/// How many source ports are tried.
+/// How many random UDP source ports a BFD session tries to bind.
 const MAX_PORT_TRIES: usize = 32;
 
 pub(super) fn port(is_multihop: bool) -> u16 {
@@ -30,7 +30,7 @@ fn any(family: Family) -> IpAddr {
     }
 }
 
-/// Opens the socket from which one session sends, on a random source port.
+/// Opens the socket from which one BFD session sends, on a random source port.
 pub(super) fn sender(peer: IpAddr, source: Option<IpAddr>) -> io::Result<std::net::UdpSocket> {
     let source = source.unwrap_or(any(Family::of(peer)));
     let bind = || std::net::UdpSocket::bind((source, FIRST_SOURCE_PORT | random::number() as u16));

@@ -73,7 +73,7 @@ pub(crate) fn keepalive(out: &mut Vec<u8>) {
     frame(KEEPALIVE, &[], out);
 }
 
-/// Decodes the first message, and returns it with its length, or `None` if it is incomplete. The error is the NOTIFICATION to send.
+/// Decodes the first BGP message, and returns it with its length, or `None` if it is incomplete. The error is the NOTIFICATION to send.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(Message, usize)>, Notification> {
     let Some(&[marker @ .., high, low, kind]) = bytes.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
@@ -99,7 +99,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(Message, usize)>, Notificat
         OPEN => Message::Open(Open::decode(body)?),
         UPDATE => Message::Update,
         NOTIFICATION => Message::Notification(Notification::decode(body)),
-        // Only subtype 0 is a request. The others mark where the peer's own routes begin and end (RFC 7313).
+        // Only ROUTE-REFRESH subtype 0 is a request. Other subtypes mark where the peer's own routes begin and end (RFC 7313).
         ROUTE_REFRESH => Message::RouteRefresh(
             body.get(..4)
                 .filter(|b| b.get(2) == Some(&0))

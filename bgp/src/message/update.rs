@@ -44,7 +44,7 @@ pub(crate) struct Attributes {
     /// How many extra times the node's AS number is prepended to the AS path.
     pub(crate) prepend: u8,
     pub(crate) communities: BTreeSet<Community>,
-    /// This node's share of the traffic, for the link bandwidth.
+    /// This node's share of the traffic, for the link bandwidth extended community.
     pub(crate) share: Option<u32>,
 }
 
@@ -217,7 +217,7 @@ fn unreach(family: Family, block: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Withdraws prefixes of one family. Returns the number of messages.
+/// Encodes UPDATEs that withdraw `prefixes` of one IP family. Returns the number of messages.
 pub(crate) fn withdraw(family: Family, prefixes: &[IpNet], out: &mut Vec<u8>) -> usize {
     let blocks = blocks(prefixes, MAX_MESSAGE_BYTES - OVERHEAD_BYTES);
     blocks.iter().for_each(|block| unreach(family, block, out));

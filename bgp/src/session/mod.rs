@@ -30,7 +30,7 @@ use rib::Rib;
 
 /// The backoff between connection attempts, unless the BGPPeer sets `connectTime`.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// A session that has lasted this long resets the backoff.
+/// A BGP session that has lasted this long resets the reconnect backoff.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(30);
 /// How long a router may take to answer OPEN.
 const MAX_OPEN_WAIT: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ const HOLD_TIMES: [u16; 3] = [9, USUAL_HOLD_TIME, 240];
 /// KEEPALIVE through, which extends the life of its routes.
 const DEFAULT_KEEPALIVE_TIME: Duration = Duration::from_secs(1);
 
-/// The settings that a session is opened with. Changing one restarts the session.
+/// The settings that a BGP session is opened with. Changing one restarts the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) address: SocketAddr,
@@ -60,7 +60,7 @@ pub(crate) struct Settings {
     pub(crate) restart_time: u16,
 }
 
-/// The settings that can change without a restart of the session.
+/// The BGP timers that can change without restarting the session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Timers {
     pub(crate) keepalive: Option<Duration>,
@@ -101,7 +101,7 @@ pub(crate) struct Session {
     settings: Settings,
     timers: Timers,
     state: SessionState,
-    /// When the state was entered.
+    /// When the BGP session entered its current state.
     since: Instant,
     retry: Backoff,
     retry_at: Instant,
@@ -118,7 +118,7 @@ pub(crate) struct Session {
     input: Vec<u8>,
     output: Vec<u8>,
     rib: Rib,
-    /// No session has been established since the agent started.
+    /// Whether no session with this BGP peer has been established since the agent started.
     is_first: bool,
     error: Option<String>,
     updates: u64,
@@ -160,12 +160,12 @@ impl Session {
         self.settings.hold_time.unwrap_or(self.default_hold_time)
     }
 
-    /// The default hold time, if the router has refused a shorter one.
+    /// The longer default hold time in seconds, if the router has rejected the shortest default.
     pub(crate) fn raised_hold_time(&self) -> Option<u16> {
         Some(self.default_hold_time).filter(|seconds| *seconds > HOLD_TIMES[0])
     }
 
-    /// Takes over the [`Session::raised_hold_time`] of an earlier session.
+    /// Restores the longer hold time that the router required of an earlier session; see [`Session::raised_hold_time`].
     pub(crate) fn raise_hold_time(&mut self, seconds: u16) {
         if HOLD_TIMES.contains(&seconds) {
             self.default_hold_time = seconds;
@@ -403,7 +403,7 @@ impl Session {
         self.enter(SessionState::Established, now);
     }
 
-    /// The negotiated hold time, or the limit for the peer's OPEN until that arrives. `None`: the hold timer is off.
+    /// The negotiated hold time, or the OPEN timeout while the peer's OPEN is outstanding. `None`: the hold timer is off.
     fn hold_time(&self) -> Option<Duration> {
         let Some(remote) = &self.remote else {
             return Some(MAX_OPEN_WAIT);
@@ -452,7 +452,7 @@ impl Session {
         }
     }
 
-    /// Handles expired timers. If the state is Connect afterwards, the caller dials.
+    /// Handles expired timers. If the state is Connect afterwards, the caller opens the TCP connection.
     pub(crate) fn tick(&mut self, now: Instant) {
         match self.state {
             SessionState::Idle if now >= self.retry_at => self.enter(SessionState::Connect, now),

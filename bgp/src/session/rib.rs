@@ -69,7 +69,7 @@ impl Rib {
         }
     }
 
-    /// Encodes the next batch of pending prefixes. A family without a path is left out. Returns the number of UPDATE messages.
+    /// Encodes the next batch of pending prefixes. Skips IP families without a next hop. Returns the number of UPDATE messages.
     pub(super) fn encode(&mut self, paths: &[Path], out: &mut Vec<u8>) -> usize {
         let mut updates = 0;
         while updates == 0 && !self.pending.is_empty() {

@@ -34,7 +34,7 @@ pub(super) struct Advertisement {
 pub(super) struct Config {
     peers: Vec<Peer>,
     advertisements: Vec<Advertisement>,
-    /// Problems with a peer's password Secret. The controller's state reports the other broken references.
+    /// Problems with a peer's password Secret. The controller reports the other broken references.
     problems: Vec<(Arc<BgpPeer>, Problem)>,
 }
 
@@ -82,7 +82,7 @@ impl Config {
         }
     }
 
-    /// The sessions that a node should have. Of several peers with the same addresses, the first is used.
+    /// The BGP sessions for a node with these labels. If BGPPeers have the same router address and source IP, the first is used.
     pub(super) fn sessions(&self, node: &Labels) -> BTreeMap<PeerId, Peer> {
         let mut all = BTreeMap::new();
         for peer in self.peers.iter().filter(|peer| peer.object.selects(node)) {
@@ -91,7 +91,7 @@ impl Config {
         all
     }
 
-    /// The peers of a node to which an advertisement applies.
+    /// The BGPPeers that receive an advertisement's routes from a node with these labels.
     pub(super) fn peers_of<'a>(
         &'a self,
         advertisement: &'a BgpAdvertisement,

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 
 use super::config::{Advertisement, Config, PeerId, id};
 
-/// The routers with which each other member has a session.
+/// The routers with which each other node has a BGP session, by node name.
 pub(super) type RoutersByMember = BTreeMap<String, BTreeSet<IpAddr>>;
 
 /// The phase of a graceful shutdown (RFC 8326).
@@ -22,7 +22,7 @@ pub(super) enum Drain {
     None,
     /// The routes carry GRACEFUL_SHUTDOWN, so routers prefer other nodes.
     Announced,
-    /// The routes that another node announces too are withdrawn.
+    /// This node withdraws the routes that another node also announces.
     Withdrawn,
 }
 

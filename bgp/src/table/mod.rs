@@ -49,9 +49,9 @@ pub(crate) struct Table {
     drained_at: Option<Instant>,
     addresses: BTreeMap<IpAddr, (Candidate, Option<Decision>)>,
     routes: BTreeMap<(PeerId, IpNet), Claims>,
-    /// The number of claims on each aggregate prefix.
+    /// The reference count of each aggregate prefix: one per VIP, peer and advertisement.
     aggregates: BTreeMap<IpNet, usize>,
-    /// Routes that may have changed.
+    /// Routes that may have changed since the last `take_changes`.
     touched: BTreeSet<(PeerId, IpNet)>,
     /// VIPs whose route status may have changed since the last report.
     unreported: BTreeSet<IpAddr>,
@@ -112,7 +112,7 @@ impl Table {
         }
     }
 
-    /// Records the routers with which each other node has a session, and recomputes all routes.
+    /// Records the routers with which each other node has a BGP session, and recomputes all routes.
     pub(crate) fn set_routers(&mut self, routers: RoutersByMember) {
         self.routers = routers;
         self.decide_all();
@@ -243,7 +243,7 @@ impl Table {
         changes
     }
 
-    /// The sessions that this node should have.
+    /// The BGP sessions that this node should have.
     pub(crate) fn sessions(&self) -> &BTreeMap<PeerId, Peer> {
         &self.sessions
     }

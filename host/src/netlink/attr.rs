@@ -42,7 +42,7 @@ impl<'a> Attributes<'a> {
         Ok((*header, Self { rest }))
     }
 
-    /// Fails if the length of any attribute on this level does not fit.
+    /// Fails if any netlink attribute at this nesting level has an invalid length.
     pub fn checked(self) -> Result<Self, Malformed> {
         self.clone().find_map(Result::err).map_or(Ok(self), Err)
     }

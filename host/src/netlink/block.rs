@@ -1,4 +1,4 @@
-//! Writes attributes one after the other into one buffer (`linux/netlink.h`, `nla_put` and `nla_nest_start`).
+//! Writes netlink attributes one after the other into one buffer (`linux/netlink.h`, `nla_put` and `nla_nest_start`).
 //!
 //! The agent sends hundreds of thousands of attributes at startup. The netlink crates allocate for each one, and recompute a nested
 //! attribute's length at every enclosing level.
@@ -22,7 +22,7 @@ impl Block {
         block
     }
 
-    /// Adds an attribute.
+    /// Appends a netlink attribute.
     pub fn put(&mut self, kind: u16, value: &[u8]) {
         self.put_padded(kind, value, value.len());
     }

@@ -14,7 +14,7 @@ use super::transport::{Transport, is_overrun};
 use super::wire::Answer;
 use super::{Error, Outcome, Request};
 
-/// The maximum number of attempts per request.
+/// The maximum number of attempts per netlink request.
 const MAX_REQUEST_TRIES: usize = 2;
 /// The maximum number of requests per datagram outside a transaction, so that their ACKs fit in a default receive buffer.
 pub(super) const MAX_REQUESTS_PER_DATAGRAM: usize = 64;
@@ -52,13 +52,14 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
         }
     }
 
-    /// Yields after every datagram of a dump, for a thread that may have heartbeats to send.
+    /// Makes the channel yield to other tasks after every datagram of a netlink dump, so that heartbeats on the same thread are not
+    /// delayed.
     pub(crate) fn yielding(mut self) -> Self {
         self.yields = true;
         self
     }
 
-    /// Runs a dump and calls `each` with the type and payload of every answer. Repeats the dump if a change interrupted it or
+    /// Runs a netlink dump and calls `each` with the type and payload of every answer. Repeats the dump if a change interrupted it or
     /// answers were lost. Calls `reset` before each try.
     pub async fn dump<M: NetlinkSerializable, R>(
         &mut self,
@@ -69,7 +70,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
         self.dump_until(request, |_| false, reset, each).await
     }
 
-    /// Like `dump`, but abandons the dump once its result `is_enough`.
+    /// Like `dump`, but stops early once `is_enough` returns true for the partial result.
     pub async fn dump_until<M: NetlinkSerializable, R>(
         &mut self,
         request: M,
@@ -95,7 +96,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
                 let received = self.transport.receive(|_, flags, answer| {
                     again |= flags & NLM_F_DUMP_INTR != 0;
                     match answer {
-                        // Read to the end, or the next dump would find the socket busy.
+                        // Read a malformed dump to the end, or the next dump would find the socket busy.
                         Answer::Message(..) if bad.is_some() => {}
                         Answer::Message(kind, payload) => {
                             bad = each(&mut result, kind, payload).err();
@@ -109,7 +110,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
                 });
                 match received {
                     Ok(malformed) => bad = bad.or(malformed),
-                    // The dump itself continues, but a part of it is missing.
+                    // The receive buffer overran: the netlink dump continues, but some replies are missing.
                     Err(e) if is_overrun(&e) && overruns < MAX_DUMP_TRIES => {
                         again = true;
                         overruns += 1;
@@ -187,14 +188,14 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
         }))
     }
 
-    /// Sends one change, like [`Channel::pipeline`].
+    /// Sends one netlink change request and returns its outcome. Retries like [`Channel::pipeline`].
     pub fn command(&mut self, request: Request<impl NetlinkSerializable>) -> Outcome {
         let mut outcomes = Vec::new();
         self.window(&[request], &mut outcomes);
         outcomes.pop().unwrap_or(Outcome::Unsent)
     }
 
-    /// Sends requests in order, several to a datagram, and reports the result of each.
+    /// Sends netlink requests in order, several to a datagram, and reports the result of each.
     ///
     /// If an ACK is lost, all requests from the first unacknowledged one are resent, so that they still take effect in order. Replaying the
     /// sequence must therefore be idempotent. If the kernel rejects a retry because it is busy or out of memory, the first attempt may

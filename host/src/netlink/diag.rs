@@ -28,7 +28,7 @@ pub struct InetSocket {
 }
 
 impl InetSocket {
-    /// The local and the remote address.
+    /// The socket's local and remote address, in that order.
     pub fn ends(&self) -> [SocketAddr; 2] {
         [(0, 4), (2, 20)].map(|(port, ip)| {
             let ip = match i32::from(self.family) {

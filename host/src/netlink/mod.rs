@@ -29,12 +29,12 @@ pub use channel::Channel;
 pub use socket::{NetlinkSocket, Socket, namespace};
 pub use subscription::Subscription;
 
-/// One request: the message, and its flags in addition to `NLM_F_REQUEST`.
+/// One netlink request: the message, and its flags in addition to `NLM_F_REQUEST`.
 #[derive(Debug, Clone)]
 pub struct Request<M> {
-    /// `NLM_F_*`.
+    /// The request's `NLM_F_*` flags.
     pub flags: u16,
-    /// The type and payload.
+    /// The netlink message's type and payload.
     pub message: M,
 }
 
@@ -45,7 +45,7 @@ impl<M> Request<M> {
     }
 }
 
-/// The outcome of a request.
+/// The outcome of a netlink request.
 #[derive(Debug)]
 pub enum Outcome {
     /// The kernel applied the request.
@@ -67,10 +67,10 @@ pub enum Error {
     /// The kernel returned an error number.
     #[error("{0}: {1}")]
     Refused(String, io::Error),
-    /// The answer was lost.
+    /// The kernel's netlink reply was lost.
     #[error("{0}: the kernel did not answer")]
     Unanswered(String),
-    /// The answer could not be decoded.
+    /// The kernel's netlink reply could not be decoded.
     #[error("{0}: {1}")]
     Malformed(String, attr::Malformed),
 }

@@ -16,11 +16,11 @@ pub(crate) const ROUTE_HEADER_BYTES: usize = 12;
 pub struct Link<'a> {
     /// The interface index.
     pub index: u32,
-    /// `IFF_*`.
+    /// The interface flags (`IFF_*`).
     pub flags: i32,
-    /// The type as in ip-link(8), such as `bridge`. Empty for hardware.
+    /// The link type as in ip-link(8), such as `bridge`. Empty for hardware.
     pub kind: &'a str,
-    /// `IFLA_*`.
+    /// The link attributes (`IFLA_*`).
     pub attributes: Attributes<'a>,
 }
 
@@ -33,9 +33,9 @@ pub struct Address<'a> {
     pub ip: IpAddr,
     /// The prefix length.
     pub prefix_len: u8,
-    /// `RT_SCOPE_*`.
+    /// The address scope (`RT_SCOPE_*`).
     pub scope: u8,
-    /// `IFA_*`.
+    /// The address attributes (`IFA_*`).
     pub attributes: Attributes<'a>,
 }
 
@@ -44,13 +44,13 @@ pub struct Address<'a> {
 pub struct Route<'a> {
     /// The prefix length of the destination.
     pub prefix_len: u8,
-    /// `RT_TABLE_*`. The result of a lookup names no particular table.
+    /// The routing table (`RT_TABLE_*`). The result of a route lookup names no particular table.
     pub table: u8,
     /// The route's origin (`RTPROT_*`).
     pub protocol: u8,
-    /// `RTN_*`.
+    /// The route type (`RTN_*`).
     pub kind: u8,
-    /// `RTA_*`.
+    /// The route attributes (`RTA_*`).
     pub attributes: Attributes<'a>,
 }
 

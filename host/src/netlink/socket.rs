@@ -11,10 +11,10 @@ use nix::sys::socket::sockopt::{RcvBufForce, SndBuf, SndBufForce};
 
 /// The size of the buffer for one datagram. Only pages that are written become resident.
 const MAX_DATAGRAM_BYTES: usize = 256 << 10;
-/// Room for one transaction in the send buffer (about 50,000 set elements), and for one error per message in the receive buffer.
+/// Room for one nftables transaction in the send buffer (about 50,000 set elements), and for one error per message in the receive buffer.
 const SOCKET_BUFFER_BYTES: usize = 8 << 20;
 
-/// Carries datagrams to the kernel and back.
+/// Carries netlink datagrams to the kernel and back.
 pub trait Socket: Send + fmt::Debug {
     /// Sends one datagram, completely or not at all.
     fn send(&mut self, datagram: &[u8]) -> io::Result<()>;
@@ -42,8 +42,8 @@ pub(super) fn open(protocol: isize, large: bool) -> io::Result<netlink_sys::Sock
     socket.set_non_blocking(true)?;
     socket.set_cap_ack(true)?;
     if large {
-        // Needs CAP_NET_ADMIN in the initial user namespace. Without it the buffer grows only to `net.core.wmem_max`, and
-        // longer transactions are refused with EMSGSIZE.
+        // `SO_SNDBUFFORCE` needs CAP_NET_ADMIN in the initial user namespace. Otherwise the buffer grows only to `net.core.wmem_max`, and
+        // longer nftables transactions fail with EMSGSIZE.
         let enlarged = setsockopt(&socket, SndBufForce, &SOCKET_BUFFER_BYTES)
             .or_else(|_| setsockopt(&socket, SndBuf, &SOCKET_BUFFER_BYTES))
             .and_then(|()| setsockopt(&socket, RcvBufForce, &SOCKET_BUFFER_BYTES));
@@ -59,7 +59,7 @@ pub(super) fn recv(socket: &netlink_sys::Socket, buffer: &mut Vec<u8>) -> io::Re
     loop {
         buffer.clear();
         buffer.reserve(MAX_DATAGRAM_BYTES);
-        // Port 0 is the kernel. Messages from other processes are ignored.
+        // Netlink port ID 0 is the kernel. Messages from other processes are ignored.
         if socket.recv_from(buffer, 0)?.1.port_number() == 0 {
             return Ok(());
         }
@@ -100,7 +100,7 @@ impl Socket for NetlinkSocket {
     }
 
     fn reopen(&mut self) -> io::Result<()> {
-        // A thread that has changed its namespace would open the socket in the wrong one.
+        // A thread that has changed its network namespace would open the socket in the wrong one.
         if self.namespace.is_none() || self.namespace != namespace() {
             return Err(io::Error::other(
                 "this thread is in another network namespace",

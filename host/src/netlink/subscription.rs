@@ -1,4 +1,4 @@
-//! A socket for the notifications of multicast groups.
+//! A socket for the notifications of netlink multicast groups.
 #![allow(unsafe_code)] // The runtime has no safe way to watch a borrowed descriptor.
 
 use std::io;
@@ -39,7 +39,7 @@ impl Subscription {
         Ok(Self { socket, buffer })
     }
 
-    /// Sets the size of the kernel's queue. In a user namespace, the queue grows only to `net.core.rmem_max`.
+    /// Sets the size of the socket's receive buffer. In a user namespace, the buffer grows only to `net.core.rmem_max`.
     pub fn with_queue(self, bytes: usize) -> io::Result<Self> {
         setsockopt(&self.socket, RcvBufForce, &bytes)
             .or_else(|_| setsockopt(&self.socket, RcvBuf, &bytes))?;

@@ -1,4 +1,4 @@
-//! Datagrams and sequence numbers below a [`super::Channel`].
+//! Sends netlink datagrams and tracks sequence numbers for a [`super::Channel`].
 
 use std::io;
 
@@ -9,12 +9,12 @@ use super::attr::Malformed;
 use super::socket::Socket;
 use super::wire::{self, Answer};
 
-/// Whether the kernel has dropped answers because the receive buffer was full.
+/// Whether the kernel has dropped netlink replies because the receive buffer was full.
 pub(super) fn is_overrun(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::ENOBUFS)
 }
 
-/// Numbers the requests of one socket, and matches answers with them.
+/// Assigns sequence numbers to a netlink socket's requests, and matches replies to requests.
 #[derive(Debug)]
 pub(super) struct Transport<S> {
     socket: S,
@@ -42,7 +42,7 @@ impl<S: Socket> Transport<S> {
         self.name
     }
 
-    /// Sends requests in one datagram. `extra` gives additional flags by index.
+    /// Sends netlink requests in one datagram. `extra` returns additional `NLM_F_*` flags for the request at each index.
     pub(super) fn send(
         &mut self,
         requests: &[Request<impl NetlinkSerializable>],
@@ -77,7 +77,7 @@ impl<S: Socket> Transport<S> {
         Ok(read.err())
     }
 
-    /// Sends requests with additional `flags`, and passes on answers until `each` returns true or an answer is lost.
+    /// Sends netlink requests with additional `flags`, and calls `each` for every reply until `each` returns true or a reply is lost.
     pub(super) fn exchange(
         &mut self,
         requests: &[Request<impl NetlinkSerializable>],
@@ -95,7 +95,7 @@ impl<S: Socket> Transport<S> {
         }
     }
 
-    /// Makes the socket usable again after a missing answer.
+    /// Drains or reopens the netlink socket after a lost reply.
     pub(super) fn recover(&mut self, error: &io::Error) {
         if is_overrun(error) {
             tracing::debug!(channel = self.name, "the kernel dropped answers (ENOBUFS)");
@@ -106,7 +106,7 @@ impl<S: Socket> Transport<S> {
         }
     }
 
-    /// Ends an unfinished dump, and discards all queued answers.
+    /// Reopens the netlink socket, which ends an unfinished dump and discards all queued replies.
     pub(super) fn reopen(&mut self) {
         if let Err(error) = self.socket.reopen() {
             tracing::warn!(channel = self.name, %error, "a new netlink socket cannot be opened, so the old one stays in use");

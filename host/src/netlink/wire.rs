@@ -8,12 +8,12 @@ use netlink_packet_core::{
 
 use super::attr::Malformed;
 
-/// Length of a message's header.
+/// The length of a netlink message header (`struct nlmsghdr`).
 const HEADER: usize = 16;
 /// The alignment of netlink messages, in bytes.
 const ALIGN: usize = 4;
 
-/// One message from the kernel.
+/// One netlink message from the kernel.
 #[derive(Debug)]
 pub(super) struct Reply<'a> {
     pub(super) sequence: u32,
@@ -26,13 +26,13 @@ pub(super) struct Reply<'a> {
 pub(super) enum Answer<'a> {
     /// A protocol-specific message: its type and payload.
     Message(u16, &'a [u8]),
-    /// The end of a dump.
+    /// The end of a netlink dump.
     Done,
     /// An acknowledgement (`None`), or an error number.
     Result(Option<io::Error>),
 }
 
-/// Appends a request.
+/// Appends an encoded netlink request to `bytes`.
 pub(super) fn put(
     bytes: &mut Vec<u8>,
     flags: u16,
