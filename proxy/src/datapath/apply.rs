@@ -13,15 +13,14 @@ use super::kernel::{Kernel, Observed};
 use super::source_ranges::{self, front_of};
 use crate::linux::{KernelError, Op};
 
-/// The result of a batch.
+/// The result of sending a batch of operations to the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// The kernel's errors for the operations that were not done: one for each kind of operation and cause, without those that only
-    /// follow from another.
+    /// The error messages for failed operations, one per kind of operation and cause. Errors that follow from another are omitted.
     pub errors: Vec<String>,
     /// The IPVS schedulers that are missing from the kernel, each with its error. These errors are not in `errors`.
     pub lacking: BTreeMap<&'static str, String>,
-    /// Whether the result of some operations is unknown. The record then claims too little, and the kernel must be read.
+    /// Whether the result of some operations is unknown. The cached kernel state is then incomplete, and the kernel must be read.
     pub unknown: bool,
     /// The operations that were not done, or not answered.
     pub failed: Vec<Op>,
@@ -37,7 +36,7 @@ impl Applied {
     }
 }
 
-/// Applies a batch and records the successful operations in `held`.
+/// Applies `ops` to the kernel, and records the successful ones in `held`, the cached kernel state.
 pub async fn apply<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -> Applied {
     let Some([limits, others, lifts]) = source_ranges::phases(ops, held) else {
         return send(kernel, held, ops).await;
@@ -94,7 +93,7 @@ async fn send<K: Kernel>(kernel: &mut K, held: &mut Observed, ops: &[Op]) -> App
             applied.lacking.insert(name, text);
             continue;
         }
-        // All operations of a transaction fail with the error of one of them.
+        // All operations of an nftables transaction fail with the error of one of them.
         if seen.insert(text) {
             Failures::add(&mut failures, op, error);
         }
@@ -109,7 +108,7 @@ const MAX_OPERATIONS_NAMED: usize = 3;
 /// Operations of one kind that failed for the same cause, such as every added IPv6 address on a kernel without IPv6.
 struct Failures {
     kind: Discriminant<Op>,
-    /// The error without an operation, and its text.
+    /// The shared error, with the operation's description removed, and the error's message.
     cause: (KernelError, String),
     /// Descriptions of the first failed operations, for the error message.
     named: Vec<String>,
@@ -146,7 +145,7 @@ impl Failures {
     }
 }
 
-/// Removes the object of an unanswered operation from the record.
+/// Removes the object of an unanswered operation from `held`, the cached kernel state.
 fn forget(held: &mut Observed, op: &Op) {
     match op {
         Op::AddAddress(addr) => note(held, &Op::DelAddress(*addr)),
@@ -162,7 +161,7 @@ fn forget(held: &mut Observed, op: &Op) {
     }
 }
 
-/// Records one operation that succeeded.
+/// Applies a successful operation to `held`, the cached kernel state.
 pub fn note(held: &mut Observed, op: &Op) {
     match op {
         Op::AddAddress(addr) => {

@@ -41,7 +41,7 @@ pub(super) trait Backend: Send {
     /// Implements [`Datapath::reconcile`].
     fn sync_all(&mut self, update: Update, planner: &Planner) -> impl Future<Output = Pass> + Send;
 
-    /// Compares a fixed number of samples from the record with the kernel.
+    /// Spot-checks a fixed number of programmed objects in the kernel. Returns the damage, if any.
     fn find_damage(&mut self) -> impl Future<Output = Result<Option<Damage>, Error>> + Send;
 
     /// Names the damaged objects and the likely causes, for the status.
@@ -50,13 +50,13 @@ pub(super) trait Backend: Send {
     /// After a failed resync, marks the Services that are missing from the kernel as not programmed.
     fn withdraw_lost(&mut self);
 
-    /// Passes the record's counters to the inspector, each with its Service.
+    /// Passes the traffic counters last read from the kernel to the inspector, which exports them per Service.
     fn take_counters(&mut self, planner: &Planner) -> impl Future<Output = ()> + Send;
 
     /// When [`Backend::sync_changes`] has work without a new plan.
     fn deadline(&self) -> Option<Instant>;
 
-    /// The addresses and Services that changed since the last call, and the backend's own problems.
+    /// The Service IPs and Services that changed since the last call, and the backend's own problems.
     fn take_changes(&mut self, planner: &Planner) -> Report;
 
     fn service_report(&self, key: &ObjectKey) -> ServiceReport;
@@ -66,7 +66,7 @@ impl<B: Backend> Datapath for B {
     fn set_node(&mut self, addresses: &[IpAddr]) {
         let (reconciler, _) = self.parts();
         reconciler.kernel().set_node(addresses);
-        // The routes to all Service IPs need a new source IP, and the record does not store sources.
+        // The routes to all Service IPs need a new source IP, and the cached kernel state does not store route sources.
         reconciler.request(Resync::BeforeNextChange);
     }
 
@@ -148,7 +148,7 @@ impl<B: Backend> Datapath for B {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        // If the kernel must be read first, the audit does the work that is due.
+        // While a resync is pending, report no deadline: the audit does the work that is due.
         self.deadline().filter(|_| !self.needs_resync())
     }
 

@@ -11,10 +11,10 @@ use crate::linux::nft::rule::{Element, ElementKey, Family, Key, Value};
 use crate::plan::FrontKey;
 use crate::plan::ranges::{FamilyRanges, Interfaces};
 
-/// An element and the name of its set.
+/// An nftables element and the name of its set or map.
 pub type Item = (&'static str, Element);
 
-/// The key of a virtual server.
+/// The nftables key of a virtual server: IP, protocol and port.
 pub(super) fn server_key((addr, port, protocol): FrontKey) -> [Key; 3] {
     [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)]
 }
@@ -60,7 +60,7 @@ pub fn source_ranges(key: FrontKey, ranges: &[IpNet]) -> Vec<Item> {
     std::iter::once(limited).chain(allowed).collect()
 }
 
-/// The elements that belong to no Service: ranges of ClusterIPs and of pods.
+/// The nftables elements that belong to no Service: ClusterIP ranges, pod CIDRs, interfaces and bridges.
 pub fn globals(ranges: &FamilyRanges) -> Vec<Item> {
     let list = |set: fn(Family) -> &'static str, nets: &[IpNet]| {
         let one = |net: &IpNet| item(set(Family::of(net.addr())), [Key::net(net)], None);

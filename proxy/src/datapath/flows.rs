@@ -63,14 +63,14 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
 #[derive(Debug)]
 pub(super) struct FlowCleaner {
     services: BTreeMap<ObjectKey, Vec<(FrontKey, Allowed)>>,
-    /// The virtual servers that have changed since the last complete pass.
+    /// The virtual servers that have changed since the last successful sync.
     due: BTreeMap<FrontKey, Allowed>,
-    /// The TCP endpoints that this pass withdraws, each with the kind of connections to end.
+    /// The TCP endpoints that this sync withdraws, each with the kind of connections to end.
     endings: Vec<(FrontKey, SocketAddr, Ending)>,
     stale: Arc<Mutex<StaleEntries>>,
     /// The thread that searches conntrack. Without one, as with the in-memory kernel, `clean` searches by itself.
     worker: Option<Worker>,
-    /// The thread that deletes the unanswered SYNs to failed nodes. A long search of `worker` must not delay that.
+    /// The thread that deletes the unanswered SYNs to failed nodes. Separate, so that a long search by `worker` causes no delay.
     syn_worker: Option<Worker>,
 }
 
@@ -113,7 +113,7 @@ impl FlowCleaner {
                 self.services.insert(key.clone(), new);
             }
         }
-        // After all removals, because a virtual server may have passed to another Service.
+        // Add the changes after all removals, because a virtual server may have moved to another Service.
         self.due.extend(changed);
         for (front, allowed) in &self.due {
             lock(&self.stale).allow(*front, allowed);
@@ -132,7 +132,7 @@ impl FlowCleaner {
         self.due.extend(self.services.values().flatten().cloned());
     }
 
-    /// Schedules the deletion of TCP entries that lead from a virtual server to an endpoint.
+    /// Schedules the deletion of TCP conntrack entries that lead from a virtual server to an endpoint.
     pub(super) fn end(&mut self, front: FrontKey, endpoint: SocketAddr, ending: Ending) {
         if front.2 == Protocol::Tcp {
             self.endings.push((front, endpoint, ending));
@@ -146,8 +146,8 @@ impl FlowCleaner {
         }
     }
 
-    /// Starts deleting the stale entries. `is_programmed`: the kernel has all that was planned, so no new stale flow can begin. `applies`:
-    /// whether a scheduled ending still holds, since its endpoint may be back.
+    /// Starts deleting stale conntrack entries. `is_programmed`: the kernel has all that was planned, so no new stale flow can begin.
+    /// `applies`: whether a scheduled TCP deletion is still needed, since its endpoint may be back.
     pub(super) async fn clean(
         &mut self,
         kernel: &mut impl Kernel,

@@ -23,14 +23,14 @@ use crate::snapshot::{Loss, proxy_problem};
 
 #[derive(Debug)]
 pub(super) struct Inspector {
-    /// Messages about the settings that were corrected in or since the last audit, or about why correcting them failed.
+    /// Messages about the kernel settings that were corrected in or since the last audit, or about why correcting them failed.
     settings: Vec<String>,
     /// The session affinity failures in the status, and whether each has occurred since the last audit.
     affinity_failures: BTreeMap<AffinityFailure, bool>,
     kube_proxy: KubeProxyDetector,
     full_conntrack: Option<Problem>,
     losses: LossModel,
-    /// The earliest time at which a status request may read the counters again.
+    /// The earliest time at which a status request may read the kernel's traffic counters again.
     next_counting: Instant,
     meter: Meter,
 }
@@ -56,7 +56,7 @@ impl Inspector {
             .retain(|_, is_new| std::mem::take(is_new));
     }
 
-    /// Corrects settings that somebody else changed, checks affinity, and searches for kube-proxy's rules.
+    /// Corrects externally changed sysctls and timeouts, checks for session affinity failures, and searches for kube-proxy's rules.
     pub(super) async fn inspect(&mut self, kernel: &mut (impl Kernel + Inspect)) {
         let settings = match kernel.correct_settings().await {
             Ok(corrected) => corrected.iter().map(ToString::to_string).collect(),
@@ -101,7 +101,7 @@ impl Inspector {
         self.kube_proxy.problem().is_some()
     }
 
-    /// Reads the counters into the record, unless that was done too recently. Returns whether it did.
+    /// Reads the kernel's traffic counters into `held`. Returns false if the last read was too recent or this read failed.
     pub(super) async fn read_counters(
         &mut self,
         kernel: &mut impl Inspect,
@@ -191,9 +191,9 @@ impl Inspector {
     }
 }
 
-/// The minimum age of the counters before a status request reads them again. Changes wait during a read, and the kernel restarts from the
-/// first virtual server for each part of the dump (`ip_vs_genl_dump_services`). So the interval is quadratic too: 20 s at 10,000 virtual
-/// servers.
+/// The minimum age of the traffic counters before a status request reads them again. Service updates wait during a read, and the kernel
+/// restarts from the first virtual server for each part of the dump (`ip_vs_genl_dump_services`). So the interval is quadratic too: 20 s at
+/// 10,000 virtual servers.
 fn counting_interval(servers: usize) -> Duration {
     let servers = u64::try_from(servers).unwrap_or(u64::MAX);
     Duration::from_nanos(servers.saturating_pow(2).saturating_mul(200))

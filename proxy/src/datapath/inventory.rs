@@ -15,7 +15,7 @@ use crate::linux::links::{LINK, Links};
 use crate::linux::nft::Nft;
 use crate::linux::record::Record;
 
-/// Counts each kind of object, always in the same order. Each count comes with the message to print if a cleanup lowers it.
+/// Counts each kind of kernel object, always in the same order. Each count comes with the message to print if a cleanup lowers it.
 pub async fn count(config: &LinuxConfig) -> Result<Vec<(String, usize)>, KernelError> {
     let mut all = Vec::new();
     let mut add = |done: &str, count| all.push((done.to_owned(), count));

@@ -18,8 +18,8 @@ pub struct KubeProxyDetector {
 }
 
 impl KubeProxyDetector {
-    /// Records the result of a search. Returns whether kube-proxy runs: it has written rules since the first search, and they have not been
-    /// removed.
+    /// Records the result of a search for kube-proxy's rules. Returns true if kube-proxy is running: it has written rules since the first
+    /// search, and they have not been removed.
     pub fn observe(&mut self, found: Leftovers) -> bool {
         let before = self.leftovers.as_ref();
         let has_written = before.is_some_and(|before| found.written_since(before));

@@ -45,7 +45,7 @@ pub(crate) mod support;
 pub(crate) mod sysctl;
 mod usage;
 
-/// Why a datapath could not do something.
+/// The error of a failed datapath operation.
 pub type Error = crate::kernel::KernelError;
 
 /// Forwards the traffic of Services on one node.
@@ -80,7 +80,7 @@ pub trait Datapath: Send {
     fn reconcile(&mut self, update: Update, planner: &Planner)
     -> impl Future<Output = Pass> + Send;
 
-    /// Whether the datapath was flushed or replaced. If so, an audit follows at once. The cost does not grow with the Services.
+    /// Whether the datapath was flushed or replaced. If so, an audit follows at once. The cost does not grow with the number of Services.
     fn check(&mut self) -> impl Future<Output = bool> + Send;
 
     /// Takes one short step in comparing all of the kernel with what was programmed. Changes are programmed between the steps. If the
@@ -111,29 +111,29 @@ pub trait Datapath: Send {
         async { Vec::new() }
     }
 
-    /// The Service IPs whose packets this node takes now.
+    /// The Service IPs that currently have a local route on this node.
     fn local_addresses(&self) -> &BTreeSet<IpAddr>;
 
-    /// The Services for which direct forwarding has fallen back to NAT, so that their plans must keep their policy.
+    /// The Services for which direct forwarding has fallen back to NAT, so that their own traffic policy applies again.
     fn unsteered(&self) -> &BTreeSet<ObjectKey> {
         const { &BTreeSet::new() }
     }
 
-    /// Returns the changes since the last call, and the current problems.
+    /// Returns the Service IPs and Services that changed since the last call, and the current problems.
     fn take_report(&mut self, planner: &Planner) -> Report;
 
-    /// How one Service is programmed.
+    /// Reports whether a Service is programmed, with its problems and DSR targets.
     fn service(&self, key: &ObjectKey) -> ServiceReport;
 }
 
-/// The result of one programming pass.
+/// The result of one sync of the desired state to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pass {
     /// How many operations were sent to the kernel.
     pub operations: usize,
     /// Whether every operation succeeded. If not, an audit follows soon.
     pub is_complete: bool,
-    /// The node serves nothing although it should.
+    /// True if kernel errors prevent this node from serving any Service.
     pub is_failing: bool,
     /// How many Services are not completely programmed.
     pub unprogrammed: usize,
@@ -144,20 +144,20 @@ pub struct Pass {
 /// The progress of an audit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audit {
-    /// More steps are needed.
+    /// The audit needs more steps.
     Unfinished,
-    /// [`Datapath::reconcile`] must follow.
+    /// The audit is complete, and [`Datapath::reconcile`] must follow.
     Finished,
 }
 
 /// A datapath's node-wide changes and problems.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// The first pass has not finished, so no VIP may be announced or withdrawn yet.
+    /// The initial programming has not finished, so no VIP may be announced or withdrawn yet.
     pub is_waiting: bool,
-    /// The addresses that may have changed, and whether all Services on each are programmed in its family.
+    /// The Service IPs that may have changed, and whether all Services on each are programmed in its family.
     pub addresses: BTreeMap<IpAddr, bool>,
-    /// The Services whose status may have changed, each with its plan if that is at hand.
+    /// The Services whose status may have changed, each with its plan if available.
     pub services: Planned,
     /// The current problems, most severe first.
     pub problems: Vec<Problem>,

@@ -19,7 +19,7 @@ pub const DATAPATH_FILE: &str = "datapath";
 
 /// Opens and prepares the kernel as an agent does, but commits nothing. The kernel may load modules.
 pub async fn dry_run(kind: Kind, state: &Path, net_sysctls: &Path) -> Result<(), KernelError> {
-    // Only a cleanup reads the marks.
+    // The firewall mark range is a placeholder, because only a cleanup uses it.
     let mut config = LinuxConfig::new(state.into(), 0..=0, ipvs::rules::table());
     config.net_sysctls = net_sysctls.into();
     LinuxKernel::open(kind, config).await?.dry_run().await
@@ -27,7 +27,7 @@ pub async fn dry_run(kind: Kind, state: &Path, net_sysctls: &Path) -> Result<(),
 
 /// The datapath that serves on this node, or that served before a reboot. kube-proxy's ipvs mode counts as IPVS.
 pub async fn datapath_in_use(state: &Path, sysctls: &Path) -> Result<Option<Kind>, KernelError> {
-    // Tables are no evidence, because a firewall reload may flush them or restore an old copy.
+    // Detect the datapath from `kube-ipvs0` and local routes. A firewall reload may flush the nftables tables or restore an old copy.
     let has_link = Links::open(None, None, Vec::new())?.exists().await?;
     let has_routes = !LocalRoutes::open()?.read().await?.0.is_empty();
     Ok(match (has_link, has_routes, recorded(state)) {
@@ -36,7 +36,7 @@ pub async fn datapath_in_use(state: &Path, sysctls: &Path) -> Result<Option<Kind
         (false, true, _) | (true, true, None) => Some(Kind::Nftables),
         (.., Some(kind)) => Some(kind),
         (false, false, None) => match implied_by_settings(state) {
-            // An agent that failed to start has recorded settings too.
+            // An agent that failed to start also leaves saved sysctls, so check that the datapath works.
             Some(kind) if dry_run(kind, state, sysctls).await.is_ok() => Some(kind),
             _ => None,
         },
@@ -49,7 +49,7 @@ pub async fn filters_input() -> Result<bool, KernelError> {
     Ok(chains.iter().any(|chain| chain.hook == HookPoint::Input))
 }
 
-/// Records the datapath that now serves.
+/// Saves the name of the active datapath in the state directory.
 pub(crate) fn record(state: &Path, kind: Kind) {
     let file = state.join(DATAPATH_FILE);
     if recorded(state) != Some(kind)

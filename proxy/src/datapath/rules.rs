@@ -7,7 +7,7 @@ pub(crate) mod names;
 
 pub use names::{class, count, set};
 
-/// The selectors and key types of one family.
+/// The nftables packet selectors and key types of one IP family.
 pub(crate) struct FamilySelectors {
     pub(crate) family: Family,
     pub(crate) addr: &'static [Field],

@@ -1,4 +1,4 @@
-//! Orders the operations on source ranges so that no refusal of the kernel lets other clients in. Pure.
+//! Orders the operations on `loadBalancerSourceRanges` so that a refused operation never admits other clients. Pure.
 //!
 //! The kernel commits the rest of a batch if it refuses one element. So the elements that limit a virtual server are written before its
 //! others, and removed after them. A virtual server whose limit is refused serves nobody until it can be written.
@@ -42,7 +42,7 @@ pub(super) fn front_of(op: &Op) -> Option<FrontKey> {
     }
 }
 
-/// Whether source ranges depend on the elements of this set.
+/// Whether the nftables set `set` takes part in enforcing `loadBalancerSourceRanges`.
 fn limits(set: &str, front: FrontKey) -> bool {
     [set::lbsrc, set::lballow, name::special]
         .iter()
@@ -58,7 +58,7 @@ pub(super) fn phases(ops: &[Op], held: &Observed) -> Option<[Vec<Op>; 3]> {
             .map(|front| (front, *set)),
         _ => None,
     };
-    // For each virtual server that has or gets ranges, whether it has them afterwards.
+    // For each virtual server that has or gets source ranges, whether it has them after the batch.
     let mut is_limited = BTreeMap::new();
     for (op, (front, set)) in ops.iter().filter_map(|op| Some((op, limit(op)?))) {
         let lbsrc = set::lbsrc(Family::of(front.0));
@@ -77,7 +77,7 @@ pub(super) fn phases(ops: &[Op], held: &Observed) -> Option<[Vec<Op>; 3]> {
     })
 }
 
-/// The virtual servers that let too many clients in because these operations failed. One that only lacks a range lets in too few.
+/// The virtual servers that admit clients outside their source ranges because of `failed`. Failing to add an allowed range is safe.
 pub(super) fn left_open(failed: &[Op]) -> BTreeSet<FrontKey> {
     let allows = |set: &str| Family::ALL.map(set::lballow).contains(&set);
     let failed = failed

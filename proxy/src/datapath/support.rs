@@ -1,11 +1,11 @@
-//! Checks that need no running proxy: which datapaths the kernel supports, and whether one has left its table.
+//! Checks that need no running proxy: which datapaths the kernel supports, and whether one has left its nftables table.
 
 use super::{direct, ipvs, nftables};
 use crate::linux::KernelError;
 use crate::linux::ipvs::IpVs;
 use crate::linux::nft::Nft;
 
-/// Whether this kernel has IPVS and this process may use it. This loads its module.
+/// Succeeds if the kernel has IPVS and this process may use it. Loads the `ip_vs` module.
 pub async fn has_ipvs() -> Result<(), KernelError> {
     IpVs::open().await.map(drop)
 }
@@ -27,7 +27,7 @@ pub async fn leftover_table() -> Result<Option<String>, KernelError> {
     Ok(None)
 }
 
-/// Whether this kernel has all that the nftables datapath needs, and this process may use it. This loads its modules.
+/// Succeeds if the kernel supports the nftables datapath and this process may use it. Loads the required kernel modules.
 pub async fn has_nftables() -> Result<(), KernelError> {
     Nft::open(nftables::rules::table())?.check().await
 }

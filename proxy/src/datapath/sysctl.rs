@@ -21,13 +21,13 @@ use crate::linux::{CorrectedSetting, KernelError};
 pub use settings::Conntrack;
 use settings::{IPV6_FORWARDING, REQUIRED, Setting};
 
-/// File in the state directory with the old values.
+/// The file in the state directory with the original sysctl values.
 pub(crate) const FILE: &str = "sysctls.json";
 
 /// The path prefix of the IPVS sysctls.
 pub(crate) const OF_IPVS: &str = "ipv4/vs/";
 
-/// The sysctls under one path, with the record of changes.
+/// The network sysctls under one directory, and the state file with their original values.
 #[derive(Debug)]
 pub(crate) struct Sysctls {
     net: PathBuf,
@@ -65,9 +65,9 @@ impl Sysctls {
         self.has_accounting
     }
 
-    /// Sets the values that are not right yet, and logs which of the optional ones cannot be set.
+    /// Sets the sysctls that differ from their desired values, and logs the optional ones that cannot be set.
     pub(crate) fn prepare(&self, conntrack: &Conntrack) -> Result<(), KernelError> {
-        // This ties the record of an earlier version to this boot. An error matters only once there is something to record.
+        // Tie an earlier version's `sysctls.json` to this boot. A write error matters only once a sysctl changes.
         let _ = self.record.note([]);
         self.set_all(conntrack, |sysctl, error| {
             tracing::warn!(sysctl, %error, "this kernel setting could not be changed");
@@ -103,7 +103,7 @@ impl Sysctls {
 
     fn check_ipv6(&self) -> Result<(), KernelError> {
         let link = if self.uses_ipvs { LINK } else { "lo" };
-        // The value of `all` is irrelevant. The kernel refuses a route by the value of its interface (`fib6_nh_init`).
+        // `all/disable_ipv6` is irrelevant. The kernel refuses a route by the value of its interface (`fib6_nh_init`).
         let disabled = files::read(&self.net.join(format!("ipv6/conf/{link}/disable_ipv6")));
         let hint = if !self.net.join("ipv6").exists() {
             "it was booted with ipv6.disable=1, or built without IPv6. Boot it with IPv6".to_owned()
@@ -172,7 +172,7 @@ impl Sysctls {
         Ok(corrected)
     }
 
-    /// Sets a value without which packets cannot flow.
+    /// Sets a required sysctl. Returns the correction, or `None` if the value was already acceptable.
     fn require(
         &self,
         setting: &Setting,
@@ -251,7 +251,8 @@ impl Sysctls {
         changed.count()
     }
 
-    /// Restores the old values and clears the record. Forwarding that [containers need](Self::kept_forwarding) stays on and recorded.
+    /// Restores the original sysctl values and clears their state file. Forwarding that [containers need](Self::kept_forwarding) stays on
+    /// and recorded.
     pub(crate) fn restore(&self) -> Vec<KernelError> {
         self.restore_below("")
     }

@@ -1,4 +1,4 @@
-//! Reports how full the kernel's tables of connections are.
+//! Reports how full the conntrack table and the DSR flow record sets are.
 
 use ferrolb_api::problem::{Problem, kinds};
 
@@ -15,7 +15,7 @@ pub(super) enum Table {
     DirectRecords,
 }
 
-/// Sets the usage metric of a table, and returns a problem if it is nearly full. A limit of 0 means unlimited.
+/// Sets the usage metric of a connection table, and returns a problem if it is nearly full. A limit of 0 means unlimited.
 pub(super) fn report(table: Table, (entries, limit): (u32, u32), meter: &Meter) -> Option<Problem> {
     let usage = if limit == 0 {
         0.0

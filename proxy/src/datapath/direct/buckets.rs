@@ -12,7 +12,7 @@ use crate::datapath::hash::{bytes, lookup3};
 use crate::linux::nft::rule::HASH_SEED;
 use crate::plan::FrontKey;
 
-/// The bucket that the rules compute for a client. `port` is `None` with session affinity.
+/// The hash bucket that the DSR rules compute for a client. `port` is `None` with session affinity.
 pub fn bucket(client: IpAddr, port: Option<u16>) -> usize {
     let mut bytes = bytes((client, port.unwrap_or(0)).into());
     if port.is_none() {
@@ -21,7 +21,7 @@ pub fn bucket(client: IpAddr, port: Option<u16>) -> usize {
     ((u64::from(lookup3(&bytes, HASH_SEED)) * u64::from(BUCKETS)) >> u32::BITS) as usize
 }
 
-/// The node of each bucket; empty without targets.
+/// Returns the target node of each hash bucket, or an empty list without targets.
 ///
 /// This is rendezvous hashing with bounded loads: the best pairs of node and bucket come first, and a node takes no more than its share.
 /// Without that bound, a node with a sixth of the weight would often be 10% off.
@@ -53,7 +53,7 @@ pub(super) fn server_bit((addr, port, protocol): FrontKey) -> u64 {
     1 << (lookup3(&bytes((addr, port).into()), protocol.number().into()) % u64::BITS)
 }
 
-/// Caches the buckets of each node for each set of targets during one pass, because most Services have the same targets.
+/// Caches each node's hash buckets per set of target nodes during one sync, because most Services have the same targets.
 #[derive(Debug, Default)]
 pub(super) struct Assignments(BTreeMap<BTreeMap<SmolStr, u32>, BTreeMap<SmolStr, Buckets>>);
 

@@ -19,7 +19,7 @@ use super::targets::{Context, Targets};
 use crate::plan::FrontKey;
 use crate::plan::direct::Direct;
 
-/// Limits memory use: each group has an element for every bucket, in the kernel and in the record.
+/// Limits memory use: each group of DSR target nodes has a map element per hash bucket, in the kernel and in the agent.
 pub(super) const MAX_GROUPS: usize = 512;
 
 #[derive(Debug, Default)]
@@ -55,12 +55,12 @@ pub(super) struct Desired {
     peers: Peers,
     /// The members that report a client they cannot reply to, each with the client's IP family and this node's interface to the client.
     unanswering: BTreeMap<SmolStr, (Family, u32)>,
-    /// The previous agent's table. It is dropped after the first decision.
+    /// The DSR table that the previous agent left. Dropped once target nodes have first been chosen.
     adopted: Option<Adopted>,
     servers: BTreeMap<Server, Arc<Group>>,
     /// The Services that fall back to NAT because their remaining targets would be overloaded.
     unsteered: BTreeSet<ObjectKey>,
-    /// The number of virtual servers that use each group.
+    /// The number of virtual servers that use each group of target nodes.
     users: BTreeMap<Arc<Group>, usize>,
     /// The Services that are not steered because `MAX_GROUPS` was reached.
     over_limit: BTreeSet<ObjectKey>,
@@ -132,7 +132,7 @@ impl Desired {
         self.dirty.insert(key.clone());
     }
 
-    /// Records the members that cannot answer a client that this node reaches. `lan_to` gives this node's interface to a client.
+    /// Records the nodes that cannot reply to a client that this node can reach. `lan_to` returns this node's interface to a client.
     pub(super) fn set_ways_to_clients(&mut self, lan_to: impl Fn(IpAddr) -> Option<u32>) {
         let reports = self.lans.iter().flat_map(|lans| &lans.kept);
         let clients = reports.filter_map(|(node, kept)| Some((node, kept.unanswerable?)));
@@ -158,7 +158,7 @@ impl Desired {
         self.paths.take_returned()
     }
 
-    /// Updates the paths from the counts of returned probes. Returns the probes to send, each with a virtual server as its destination.
+    /// Updates the paths to peers from the counts of returned probes. Returns the probes to send, each addressed to a virtual server.
     pub(super) fn probe(
         &mut self,
         counts: &BTreeMap<Station, u64>,
@@ -190,7 +190,7 @@ impl Desired {
             .collect()
     }
 
-    /// Recomputes the groups of the Services that changed or reached a deadline. Returns the affected Services and virtual servers.
+    /// Recomputes the target nodes of Services that changed or reached a deadline. Returns the affected Services and virtual servers.
     pub(super) fn renew(&mut self, now: Instant) -> (BTreeSet<ObjectKey>, BTreeSet<Server>) {
         while self.next_deadline().is_some_and(|at| at <= now) {
             self.dirty
@@ -200,7 +200,7 @@ impl Desired {
         if !keys.is_empty() {
             keys.append(&mut self.over_limit);
         }
-        // Release all old groups first, because a virtual server may move from one Service to another.
+        // Release all old node groups first, because a virtual server may move from one Service to another.
         let old = Vec::from_iter(
             keys.iter()
                 .filter_map(|key| self.services.remove_entry(key)),
@@ -223,7 +223,7 @@ impl Desired {
         let unanswering = self.unanswering.clone();
         let peers = self.peers.clone();
         if old.is_empty() && self.services.is_empty() {
-            // No probes are sent while no Service is steered, so the states of the paths would go stale.
+            // No probes are sent while no Service is steered, so the states of the paths to peers would go stale.
             paths = Paths::default();
             self.are_paths_stale = true;
         } else if std::mem::take(&mut self.are_paths_stale) {
@@ -262,7 +262,7 @@ impl Desired {
         let mut before = std::mem::take(&mut service.targets);
         let leaving = service.leaving.keys().cloned().collect();
         for (front, direct) in &service.fronts {
-            // An address outside of all subnets has an entry for each LAN, and only one of them matters.
+            // A VIP outside all local subnets is evaluated on every LAN. Fall back to NAT only if every LAN requires the fallback.
             let mut falls_back = None;
             for lan in cx.lans.of(front.0) {
                 let mut targets = before.remove(&(*front, lan.index)).unwrap_or_default();
@@ -315,7 +315,7 @@ impl Desired {
         &self.servers
     }
 
-    /// Whether a server is steered, and this node is not among its targets.
+    /// Whether a virtual server uses DSR, and this node is not among its target nodes.
     pub(super) fn steers_away(&self, server: &Server) -> bool {
         self.servers
             .get(server)

@@ -14,11 +14,11 @@ use crate::plan::FrontKey;
 /// A virtual server, and the index of the interface on which its packets arrive.
 pub(super) type Server = (FrontKey, u32);
 
-/// Another node that may have flows.
+/// A peer node that may have flows of a virtual server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Other {
     pub(super) mac: [u8; 6],
-    /// The buckets in which the node may have flows without being their target.
+    /// The hash buckets in which the peer may still have flows, although new flows go to another node.
     pub(super) kept: Buckets,
     /// The node is unreachable. It gets only the TCP segments and ICMP errors that match no other node's flows.
     pub(super) has_failed: bool,
@@ -27,7 +27,7 @@ pub(super) struct Other {
 }
 
 impl Other {
-    /// The map that leads to this peer in a second chance (the search for the node that has a packet's flow).
+    /// The name of the nftables map that leads to this peer during the search for the node that has a packet's flow.
     fn map(&self) -> &'static str {
         if self.has_failed || self.gets_no_syn {
             name::ASK_FAILED
@@ -47,13 +47,13 @@ pub(super) struct Group {
     pub(super) mac: [u8; 6],
     /// This node has endpoints for new flows.
     pub(super) is_serving: bool,
-    /// A packet of an unknown flow visits all other nodes, as in steering version 1.
+    /// A packet of an unknown flow visits all other nodes, as in version 1 of the DSR steering protocol.
     pub(super) visits_all: bool,
     /// With session affinity, the chain that records a client. The client source IP alone then selects the bucket.
     pub(super) affinity: Option<&'static str>,
 }
 
-/// The nftables elements of a group, keyed by the group's `number`.
+/// The nftables elements of a group of target nodes, keyed by the group's `number`.
 pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
     let (key, owners, mut all) = (Key::Number(number), owners(&group.targets), Vec::new());
     let of = |has_failed| {
@@ -79,7 +79,7 @@ pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
         if group.visits_all || former.peek().is_none() {
             continue;
         }
-        // The owner comes first: it has the latest connection from a port. No node is asked twice, even if two have one MAC address.
+        // Search the bucket's owner first: it has a client port's latest connection. Each MAC address is searched only once.
         let mut asked = vec![group.mac];
         for (map, mac) in owner.map(|mac| (name::ASK, mac)).into_iter().chain(former) {
             if let Some(last) = asked.last().filter(|_| !asked.contains(&mac)) {

@@ -23,13 +23,13 @@ pub struct LinuxSteeringKernel {
     probes: ProbeSocket,
 }
 
-/// Removes the steering table, if there is one.
+/// Deletes the nftables table for DSR steering, if it exists.
 pub async fn remove() -> Result<(), KernelError> {
     Nft::open(table())?.delete_if_present().await
 }
 
 impl LinuxSteeringKernel {
-    /// Opens the sockets, or fails if the kernel cannot steer. Loads the required kernel modules, and changes nothing else.
+    /// Opens the netlink and probe sockets, or fails if the kernel does not support DSR. Loads kernel modules, and changes nothing else.
     pub async fn open(_meter: Meter) -> Result<Self, KernelError> {
         Nft::open(rules::probe())?.check().await?;
         Ok(Self {

@@ -3,7 +3,7 @@
 //!
 //! `paths` tracks which members are reachable, and `targets` uses that to choose a virtual server's `group`. `desired` holds all groups,
 //! `record` turns them into operations, and `table` applies the operations. On the `reviewer` thread, `review` finds the flows that this
-//! node keeps, and `replies` finds a client that this node cannot reply to.
+//! node keeps, and `losses::Replies` finds a client that this node cannot reply to.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -47,12 +47,12 @@ use table::SteeringTable;
 #[derive(Debug)]
 pub struct Steered<D> {
     datapath: D,
-    /// The steering table, or `None` if the kernel cannot steer.
+    /// The nftables table for DSR steering, or `None` if the kernel does not support DSR.
     table: Option<SteeringTable>,
     probes: Option<ProbeSocket>,
     probe_results: Option<mpsc::Sender<PathProbe>>,
     desired: Desired,
-    /// Every Service has been planned.
+    /// True once the first full sync has planned every Service.
     has_started: bool,
     /// The Services whose status may have changed.
     changed: BTreeSet<ObjectKey>,
@@ -81,13 +81,13 @@ impl<D: Datapath> Steered<D> {
         }
     }
 
-    /// Enables the flush guard from the first complete pass on. It protects open connections while ferrolb's nftables tables are flushed.
+    /// Enables the flush guard after the first full sync. The guard protects open connections from `nft flush ruleset`.
     pub(crate) fn with_flush_guard(mut self) -> Self {
         self.wants_flush_guard = true;
         self
     }
 
-    /// Also reports to the peer table when a peer that is not Up returns a probe.
+    /// Sets the channel that notifies the liveness tracker when a Suspect or Down peer returns a path probe.
     pub(crate) fn with_probe_results(mut self, results: mpsc::Sender<PathProbe>) -> Self {
         self.probe_results = Some(results);
         self
@@ -136,14 +136,14 @@ impl<D: Datapath> Steered<D> {
         }
     }
 
-    /// Recomputes the desired groups, and returns the virtual servers that may have changed.
+    /// Recomputes the desired DSR target nodes, and returns the virtual servers that may have changed.
     fn renew(&mut self) -> BTreeSet<Server> {
         let (services, servers) = self.desired.renew(now());
         self.changed.extend(services);
         servers
     }
 
-    /// Whether a server is steered, and this node is not about to become one of its targets.
+    /// Whether a virtual server's DSR rules may change before the datapath: true if it uses DSR and this node is not becoming a target.
     fn can_precede_datapath(&self, server: &Server) -> bool {
         let was_target = |table: &SteeringTable| table.has_target(*server, self.desired.me());
         self.desired.steers_away(server)
@@ -168,14 +168,14 @@ impl<D: Datapath> Steered<D> {
             .renew()
             .into_iter()
             .partition(|server| self.can_precede_datapath(server));
-        // After an error, `steer` reads the kernel and programs all servers.
+        // After an error, `steer` reads the kernel and programs all virtual servers.
         if !early.is_empty() {
             self.sync(early).await;
         }
         rest
     }
 
-    /// Steers the remaining virtual servers after the datapath's `pass`, and adds the result to that pass.
+    /// Programs DSR for the remaining virtual servers. Returns `pass`, the datapath's sync result, marked incomplete if DSR failed.
     async fn steer(
         &mut self,
         mut servers: BTreeSet<Server>,
@@ -287,7 +287,7 @@ impl<D: Datapath> Datapath for Steered<D> {
                 .as_ref()
                 .and_then(|table| table.next_deadline(&self.desired)),
         ];
-        // If the kernel must be read first, the audit does the work that is due.
+        // While a resync is pending, report no deadline: the audit does the work that is due.
         let own = own.into_iter().flatten().filter(|_| !self.needs_resync());
         own.chain(self.datapath.next_deadline()).min()
     }
@@ -310,7 +310,7 @@ impl<D: Datapath> Datapath for Steered<D> {
 
     fn take_report(&mut self, planner: &Planner) -> Report {
         let mut report = self.datapath.take_report(planner);
-        // An announcer that does not steer yet would reset the connections of all other nodes.
+        // Delay VIP announcements until DSR is programmed, or this node would reset the connections that other nodes serve.
         if let Some(table) = &self.table {
             report.is_waiting |= !self.desired.is_empty() && self.desired.lans().is_none();
             report.is_waiting |= table.has_postponed();

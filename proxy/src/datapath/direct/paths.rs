@@ -16,7 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// After this many consecutive lost probes, a working path is lossy and an untried path has failed. Probes are counted rather than timed,
 /// so a stall on this node causes no failure.
 const MAX_LOST_PROBES: u8 = 5;
-/// A lossy path fails after this time, unless its member is Suspect.
+/// A path that loses all probes is marked Failed after this time, unless its peer is Suspect.
 pub(super) const MAX_LOSSY_TIME: Duration = Duration::from_secs(5);
 /// The maximum number of probes per step, so that a large cluster does not flood its LAN.
 const MAX_PROBES_PER_STEP: usize = 32;
@@ -28,7 +28,7 @@ pub(super) type Station = (u32, [u8; 6]);
 pub(super) enum State {
     Untried,
     Works,
-    /// The path has just stopped working. Only reversible actions are allowed.
+    /// The path has just stopped returning probes. New flows avoid the peer only where no established session would move.
     Lossy {
         fails_at: Instant,
     },
@@ -40,7 +40,7 @@ pub(super) enum State {
 pub(super) struct Path {
     mac: [u8; 6],
     state: State,
-    /// Whether the member returns probes. With steering version 1 it does not, so only its agent can report whether it steers.
+    /// Whether the peer's kernel returns probes. False for steering protocol version 1, where only the peer's agent reports DSR support.
     returns_packets: bool,
     is_current: bool,
     /// The number of probes sent since the last one returned.
@@ -86,7 +86,7 @@ impl Paths {
             .map(|((interface, node), path)| (*interface, node, path))
     }
 
-    /// Rebuilds the paths from the LANs. A silent member keeps its last MAC address, or gets the one in the previous agent's table.
+    /// Rebuilds the paths to peers from `lans`. A silent peer keeps its last MAC address, or the one that the previous agent stored.
     pub(super) fn set_lans(
         &mut self,
         lans: &Lans,
@@ -170,8 +170,8 @@ impl Paths {
         )
     }
 
-    /// Updates the paths from the number of probes that each station returned. Returns the probes to send on the `used` interfaces, and
-    /// whether any path changed state.
+    /// Updates the paths to peers from the number of probes that each MAC address returned. Returns the probes to send on the `used`
+    /// interfaces, and whether any path changed state.
     pub(super) fn step(
         &mut self,
         counts: &BTreeMap<Station, u64>,

@@ -1,6 +1,6 @@
-//! The record of the steering table's elements, and the operations that change them. Pure.
+//! The cached copy of the DSR steering table's elements, and the operations that change them. Pure.
 //!
-//! A method that returns operations has recorded them already. If the kernel refuses one, the record must be replaced.
+//! A method that returns operations has recorded them already. If the kernel refuses one, the copy must be replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -19,7 +19,7 @@ use crate::datapath::kernel::Observed;
 use crate::linux::Op;
 use crate::linux::nft::rule::{Element, ElementKey, Key, Value};
 
-/// The sets and maps whose key is the number of a group.
+/// The nftables sets and maps that are keyed by the number of a group of target nodes.
 const GROUP_SETS: [&str; 6] = [
     name::FIRST,
     name::NEXT,
@@ -29,14 +29,14 @@ const GROUP_SETS: [&str; 6] = [
     name::TIMEOUTS,
 ];
 
-/// The maps whose keys begin with the number of a group and a bucket.
+/// The nftables maps whose keys begin with a node group's number and a hash bucket.
 const BUCKET_MAPS: [&str; 3] = [name::BUCKETS, name::ASK, name::ASK_FAILED];
 
 /// The steering table that the previous agent left in the kernel.
 #[derive(Debug, Default)]
 pub(super) struct Adopted {
     record: Record,
-    /// For a group and another node: whether it is a target, and the buckets that lead to it.
+    /// For each node group and peer MAC address: whether the peer was a DSR target, and the hash buckets that led to the peer.
     nodes: BTreeMap<(Key, Value), (bool, Buckets)>,
 }
 
@@ -61,7 +61,7 @@ impl Adopted {
         }
     }
 
-    /// The MAC address that the previous agent stored for a member with steering version 2.
+    /// The MAC address that the previous agent stored for `node`. Only peers with steering protocol version 2 have one.
     pub(super) fn mac(&self, interface: u32, node: &str) -> Option<[u8; 6]> {
         match self
             .record
@@ -80,7 +80,7 @@ impl Adopted {
             .is_some()
     }
 
-    /// Whether a node was a target of a server, and the buckets in which it may have had flows.
+    /// Whether the node with `mac` was a target of a virtual server, and the hash buckets in which the node may have had flows.
     pub(super) fn node(&self, server: Server, mac: [u8; 6]) -> (bool, Buckets) {
         let of = |number| {
             self.nodes
@@ -98,7 +98,7 @@ fn path_key(interface: u32, node: &str) -> [Key; 2] {
     ]
 }
 
-/// The TTL of a packet after its first hop. It skips the values that steering version 1 uses as marks.
+/// The decremented TTL for a packet's first DSR hop. Skips the values that steering protocol version 1 uses as marks.
 fn lowered(ttl: u8) -> u8 {
     if ttl.abs_diff(SECOND_CHANCE_TTL) <= 2 {
         SECOND_CHANCE_TTL - 3
@@ -110,7 +110,7 @@ fn lowered(ttl: u8) -> u8 {
 #[derive(Debug, Default)]
 pub(super) struct Record {
     held: Observed,
-    /// The groups by number. `None` marks a group that was read from the kernel and that no virtual server has requested yet.
+    /// The groups of target nodes, by number. `None` marks a group read from the kernel that no virtual server has requested yet.
     groups: BTreeMap<u32, Option<Arc<Group>>>,
 }
 
@@ -192,7 +192,7 @@ impl Record {
             .collect()
     }
 
-    /// The number of a server's group.
+    /// The number of a virtual server's group of target nodes, or `None` if the virtual server is not programmed.
     pub(super) fn number(&self, server: Server) -> Option<u32> {
         match self
             .held
@@ -204,12 +204,12 @@ impl Record {
         }
     }
 
-    /// The group that this agent has given a server.
+    /// The group of target nodes that this agent has programmed for a virtual server.
     pub(super) fn group(&self, server: Server) -> Option<&Group> {
         self.groups.get(&self.number(server)?)?.as_deref()
     }
 
-    /// Whether this node is a target of a server.
+    /// Whether this node is programmed as having endpoints for a virtual server's new flows.
     pub(super) fn is_serving(&self, server: Server) -> bool {
         let serving = |number| {
             self.held
@@ -218,7 +218,7 @@ impl Record {
         self.number(server).and_then(serving).is_some()
     }
 
-    /// Sets the elements that belong to no virtual server: interfaces, members, paths and the TTL map.
+    /// Returns the operations that update the node-wide nftables elements: interfaces, peer MAC addresses and the TTL map.
     pub(super) fn set_lans(&mut self, lans: &Lans, paths: &Paths) -> Vec<Op> {
         let all = lans.interfaces.iter();
         let own = all.clone().flat_map(device_elements);
@@ -258,7 +258,7 @@ impl Record {
         )
     }
 
-    /// Assigns a group its number and adds its elements. The number is a hash, so the elements already exist after a restart.
+    /// Returns a node group's number and the operations that add its elements. The number is a hash, so it survives a restart.
     pub(super) fn add_group(&mut self, group: &Arc<Group>, me: &str) -> (u32, Vec<Op>) {
         let mut number = BuildHasherDefault::<DefaultHasher>::new().hash_one(group) as u32;
         loop {
@@ -297,7 +297,8 @@ impl Record {
             .collect()
     }
 
-    /// Points a virtual server at group `number`, or removes the server if that is `None`. A retired server steers no new connections.
+    /// Returns the operations that point a virtual server at node group `number`, or remove the virtual server if `number` is `None`. With
+    /// `is_retired`, only existing connections are steered.
     pub(super) fn set_server(
         &mut self,
         server: Server,
@@ -324,7 +325,7 @@ impl Record {
         self.replace(&old, new)
     }
 
-    /// The numbers of the groups that no virtual server uses.
+    /// The numbers of the node groups that no virtual server uses.
     pub(super) fn unused_groups(&self) -> Vec<u32> {
         let used = BTreeSet::from_iter(
             self.servers()

@@ -16,15 +16,15 @@ use super::rules::{BUCKETS, TCP_UNCONFIRMED_TIMEOUT};
 use crate::linux::conntrack::{Entry, Phase};
 use crate::plan::FrontKey;
 
-/// After this many seconds without a packet, a connection's record is extended.
+/// After this many seconds without a packet, the timeout of a connection's DSR flow record is extended.
 pub(super) const MIN_IDLE_SECONDS: u32 = TCP_UNCONFIRMED_TIMEOUT / 6;
-/// The maximum delay between the start of a review and the dump of a conntrack entry.
+/// The maximum expected delay between the start of a conntrack dump and the arrival of any of its entries.
 const MAX_LISTING_SECONDS: u32 = 30;
 
-/// For each steered virtual server: this node's buckets, and whether the client source IP alone selects the bucket.
+/// For each steered virtual server: this node's hash buckets, and whether the client source IP alone selects the bucket.
 pub(super) type Owned = BTreeMap<FrontKey, (Buckets, bool)>;
 
-/// This node's buckets for each virtual server. For a server on several LANs, the LAN with the most targets is used.
+/// This node's hash buckets for each virtual server. For a virtual server on several LANs, the LAN with the most targets is used.
 pub(super) fn owned(servers: &BTreeMap<Server, Arc<Group>>, me: &str) -> Owned {
     let (mut assignments, mut all) = (Assignments::default(), Vec::from_iter(servers));
     all.sort_by_key(|(_, group)| group.targets.len());
@@ -69,17 +69,17 @@ impl NewlyIdle {
 #[derive(Debug, Default)]
 pub(super) struct Review {
     kept: KeptFlows,
-    /// Ended connections. Their records are removed, or they would capture a later connection from the same port.
+    /// Ended connections. Their flow records are removed, or they would capture a later connection from the same port.
     ended: Connections,
     /// Half-closed connections. They are recorded as open again, because a client may wait for an answer longer than a closing record
     /// lasts.
     half_closed: Connections,
     idle: Connections,
-    /// How many connections need a record in each set.
+    /// The number of connections that need a flow record, by nftables set name.
     counts: BTreeMap<&'static str, u32>,
 }
 
-/// The bucket of a client, unless it is this node's.
+/// The client's hash bucket, or `None` if this node owns the bucket or does not steer the virtual server.
 fn foreign_bucket(owned: &Owned, (front, client): Connection) -> Option<usize> {
     let (own, by_address) = owned.get(&front)?;
     Some(bucket(client.ip(), (!by_address).then_some(client.port())))
@@ -122,7 +122,7 @@ impl Review {
         self.keep(connection, owned);
     }
 
-    /// Marks the bucket of a locally served flow or affinity client as kept, unless this node owns the bucket.
+    /// Notes that this node still serves a flow or affinity client in another node's hash bucket. Ignores this node's own buckets.
     pub(super) fn keep(&mut self, connection: Connection, owned: &Owned) {
         if let Some(bucket) = foreign_bucket(owned, connection) {
             self.kept.servers |= server_bit(connection.0);
@@ -134,7 +134,7 @@ impl Review {
         self.kept
     }
 
-    /// How many records the fullest set needs.
+    /// The number of flow records that the fullest nftables set needs.
     pub(super) fn most_records(&self) -> u32 {
         self.counts.values().copied().max().unwrap_or(0)
     }
@@ -148,7 +148,7 @@ impl Review {
         ]
     }
 
-    /// Marks all other nodes' buckets as kept for virtual servers with affinity. Used when there are too many clients to list.
+    /// Assumes that this node has affinity clients in all other nodes' hash buckets. Used when there are too many clients to list.
     pub(super) fn keep_all_clients(&mut self, owned: &Owned) {
         for (front, (own, _)) in owned.iter().filter(|(_, (_, has_affinity))| *has_affinity) {
             for bucket in (0..BUCKETS as usize).filter(|bucket| !own.contains(*bucket)) {

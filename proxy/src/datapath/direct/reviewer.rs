@@ -26,16 +26,16 @@ use crate::linux::sysctl::of_conntrack;
 use crate::losses::Replies;
 use crate::plan::FrontKey;
 
-/// How often conntrack is reviewed after a change and while flows are kept, and how often otherwise.
+/// The interval between conntrack scans: short after a change or while this node has flows in other nodes' hash buckets, otherwise long.
 const SHORT_REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 const LONG_REVIEW_INTERVAL: Duration = Duration::from_secs(30);
-/// Each conntrack entry adds this to the review interval, up to `EXTENSION_INTERVAL` in all.
+/// Each conntrack entry adds this to the interval between conntrack scans, up to `EXTENSION_INTERVAL` in all.
 const INTERVAL_PER_ENTRY: Duration = Duration::from_millis(2);
-/// How often the records of idle connections are extended.
+/// How often the timeouts of idle connections' flow records are extended.
 const EXTENSION_INTERVAL: Duration = Duration::from_secs(MIN_IDLE_SECONDS as u64);
-/// How many records of a set are read to find clients that never reach conntrack.
+/// How many flow records per nftables set are read to find clients that never reach conntrack.
 const MAX_SAMPLED_RECORDS: usize = 256;
-/// The maximum number of records read from a set whose content cannot be derived from conntrack.
+/// The maximum number of flow records read from an nftables set whose content cannot be derived from conntrack.
 const MAX_LISTED_RECORDS: usize = 32_768;
 
 /// The state shared between the sync loop and the reviewer thread.
@@ -48,7 +48,7 @@ struct Shared {
     to_adopt: BTreeSet<FrontKey>,
     adopting: BTreeSet<FrontKey>,
     to_forget: BTreeSet<FrontKey>,
-    /// The channel for reports to the members. `None` once the handle is dropped, so that no late report follows.
+    /// The channel that reports this node's remaining flows to peers. `None` once the `Reviewer` is dropped, to prevent late reports.
     kept: Option<watch::Sender<Option<KeptFlows>>>,
     most_records: u32,
 }
@@ -83,7 +83,7 @@ impl Reviewer {
         Ok(Self { shared, worker })
     }
 
-    /// Passes the groups of the `touched` virtual servers to the thread, and wakes the thread if buckets have moved.
+    /// Passes the target nodes of the `touched` virtual servers to the reviewer thread, and wakes the thread if hash buckets have moved.
     pub(super) fn follow(&self, desired: &Desired, touched: &BTreeSet<Server>) {
         let mut shared = lock(&self.shared);
         shared.lans = desired.lans().cloned().unwrap_or_default();
@@ -101,7 +101,7 @@ impl Reviewer {
         }
     }
 
-    /// Ensures that a report of kept flows is published. Members assume that a node without a report uses steering version 1.
+    /// Ensures that a `KeptFlows` report is published. Peers assume that a node without one uses steering protocol version 1.
     pub(super) async fn report_once(&self) {
         let lacks_report = |members: &&watch::Sender<Option<KeptFlows>>| members.borrow().is_none();
         if lock(&self.shared)
@@ -116,7 +116,7 @@ impl Reviewer {
         }
     }
 
-    /// Asks the thread to record the open connections of these virtual servers. On a busy node, returns before the thread is done.
+    /// Asks the reviewer thread to record the open connections of these virtual servers. May return before the thread is done.
     pub(super) async fn adopt(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_adopt.extend(fronts);
@@ -129,7 +129,7 @@ impl Reviewer {
         shared.to_adopt.contains(front) || shared.adopting.contains(front)
     }
 
-    /// Asks the thread to remove the records of UDP flows and of clients with affinity at these virtual servers.
+    /// Asks the reviewer thread to remove the records of UDP flows and of clients with affinity at these virtual servers.
     pub(super) fn forget_clients(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_forget.extend(fronts);
@@ -137,7 +137,7 @@ impl Reviewer {
         }
     }
 
-    /// How many connections the fullest set had at the last review.
+    /// The number of connections in the fullest flow record set at the last conntrack scan.
     pub(super) fn most_records(&self) -> u32 {
         lock(&self.shared).most_records
     }
@@ -155,15 +155,15 @@ struct Thread {
     flows: Flows,
     ended: DestroyEvents,
     records: Records,
-    /// This node's buckets at the last review.
+    /// This node's hash buckets for each virtual server at the last conntrack scan.
     owned: Owned,
     /// Every virtual server that was ever steered, because flow records remain after steering ends.
     recorded: BTreeSet<FrontKey>,
     replies: Replies,
-    /// A client that this node cannot answer, and the interface of its route. Only a change of that route clears it: the node is no target
-    /// meanwhile, so no connection could show a recovery.
+    /// A client that this node cannot reply to, and the route's output interface. Cleared only by a route change: this node gets no DSR
+    /// traffic meanwhile, so no connection could show a recovery.
     unanswerable: Option<(IpAddr, Option<u32>)>,
-    /// When the records of idle connections were last extended, and conntrack's timeout at that time.
+    /// When the flow records of idle connections were last extended, and conntrack's timeout at that time.
     extended: Option<(Instant, u32)>,
 }
 
@@ -198,7 +198,7 @@ impl Thread {
                 tracing::warn!(%error, "the flows of direct forwarding could not be compared with conntrack");
                 (KeptFlows::ALL, 0)
             });
-            // Members that have not applied a bucket move yet still send new flows here, so the second review must not be late.
+            // Peers that have not applied a hash bucket move yet still send new flows here, so scan conntrack again soon.
             let follows_move = due == Some(earliest);
             let prolongation = (INTERVAL_PER_ENTRY * entries).min(EXTENSION_INTERVAL);
             let interval = match kept.servers {
@@ -264,7 +264,7 @@ impl Thread {
         Ok(())
     }
 
-    /// Removes the records of TCP connections whose conntrack entries were destroyed. The rules never see a server's RST.
+    /// Removes the flow records of TCP connections whose conntrack entries were destroyed. The DSR rules never see an endpoint's RST.
     async fn remove_ended(&mut self) -> Result<(), Error> {
         let mut destroyed = Connections::default();
         self.ended.collect(|entry| {
@@ -274,7 +274,7 @@ impl Thread {
         });
         let mut ended = Connections::default();
         for connection @ (front, client) in destroyed.iter() {
-            // A client that uses its port again destroys the old entry too.
+            // A client that reuses its port also destroys the old conntrack entry, so check for a new entry.
             if self.records.has(connection).await? && !self.flows.has(front, client).await? {
                 ended.push(connection);
             }
@@ -284,7 +284,7 @@ impl Thread {
             .await
     }
 
-    /// Syncs the flow records with conntrack. Returns the kept flows and the number of conntrack entries dumped.
+    /// Syncs the flow records with conntrack. Returns the other nodes' hash buckets with flows here, and the number of entries dumped.
     async fn review(&mut self) -> Result<(KeptFlows, u32), Error> {
         let lans = Arc::clone(&lock(&self.shared).lans);
         let servers = lock(&self.shared).servers.clone();
@@ -361,7 +361,7 @@ impl Thread {
 
 /// Visits the conntrack entries of these virtual servers. Returns the number of entries dumped, as a measure of cost.
 ///
-/// The dumps are private, because this thread also adopts connections and deletes records, which must not wait for other users.
+/// The dumps are not shared with other conntrack readers, because adding and deleting flow records must not wait for those readers.
 async fn list(
     flows: &mut Flows,
     fronts: impl Iterator<Item = &FrontKey>,

@@ -16,24 +16,23 @@ mod search;
 
 use headers::{HEADERS, Headers};
 
-/// Name of the table.
+/// The name of the `netdev` nftables table for DSR.
 pub const TABLE: &str = "ferrolb_direct";
-/// How many buckets a group has.
+/// The number of hash buckets over which a virtual server's clients are spread.
 pub const BUCKETS: u32 = 1024;
-/// The number of a group without elements. With this group, the node accepts every packet and records new flows.
+/// The group number that means "no target nodes": this node accepts every packet and records new flows.
 pub(crate) const NO_GROUP: u32 = 0;
 /// The TTL that marks a second chance (the search for the node that has a packet's flow) in steering version 1.
 pub const SECOND_CHANCE_TTL: u8 = 8;
 
 /// The TTL values used as packet marks. They are too low for a client's packet to reach a pod on another node.
 pub(crate) mod ttl {
-    /// The receiver serves the packet if it knows the flow, and otherwise returns it.
+    /// The receiving node serves the packet if it has the flow, and otherwise sends the packet back.
     pub(crate) const ASKED: u32 = 0;
     pub(crate) const RETURNED: u32 = 1;
-    /// The receiver serves the packet, whether or not it knows the flow.
+    /// The receiving node serves the packet, whether or not it has the flow.
     pub(crate) const LAST_HOP: u32 = 2;
-    /// The TTL that a marked packet gets on the node that serves it. No client's packet arrives with it, so hand-back does not search
-    /// again.
+    /// The TTL that replaces a TTL mark on the serving node. No client's packet arrives with this TTL, so hand-back skips its own search.
     pub(crate) const RESTORED: u32 = 72;
 }
 
@@ -41,12 +40,12 @@ pub(crate) mod ttl {
 pub(crate) const PROBE_SOURCE_4: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 pub(crate) const PROBE_SOURCE_6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1);
 
-/// The maximum size of a dynamic set, which the rules fill.
+/// The maximum size of each dynamic nftables set in which the DSR rules record flows.
 pub(crate) const MAX_RECORDS: u32 = 1 << 20;
-/// The longest timeout of an idle TCP connection's record, in seconds. It is conntrack's default.
+/// The longest timeout of an idle TCP connection's flow record, in seconds. It is conntrack's default.
 pub const TCP_TIMEOUT: u32 = 5 * 24 * 3600;
-/// The timeout of a TCP record until the agent finds the connection idle in conntrack. It is shorter, because the rules also record packets
-/// that a firewall drops later.
+/// The timeout of a TCP flow record until the agent finds the connection idle in conntrack. It is shorter, because the rules also record
+/// packets that a firewall drops later.
 pub(crate) const TCP_UNCONFIRMED_TIMEOUT: u32 = 3600;
 const TCP_RESET_TIMEOUT: u32 = 10;
 const TCP_OPEN_OR_CLOSE_TIMEOUT: u32 = 60;
@@ -56,7 +55,7 @@ const FRAGMENT_TIMEOUT: u32 = 2;
 const SEARCH_TIMEOUT: u32 = 1;
 const PROBE_TIMEOUT: u32 = 600;
 
-/// The table with all its sets, maps, chains and rules, without elements and interfaces.
+/// The DSR nftables table with all its sets, maps, chains and rules, without elements and interfaces.
 pub fn table() -> Table {
     Table {
         name: TABLE,

@@ -26,7 +26,7 @@ use crate::meter::Meter;
 use crate::plan::FrontKey;
 use crate::reconciler::{Reconciler, Resync};
 
-/// How soon after a change unused groups are removed. That is done in a later transaction, because a packet may still carry their number.
+/// The delay before unused node groups are removed. Removal needs a later transaction, because a packet may still carry a group's number.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 /// How often to check whether a postponed virtual server's open connections have been recorded.
 const ADOPTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,11 +39,11 @@ pub(super) struct SteeringTable<S = NetlinkSocket> {
     /// The removed virtual servers that still steer their open connections, each with its drain deadline.
     retired: BTreeMap<Server, Instant>,
     next_removal: Option<Instant>,
-    /// The rules were written, and the elements for the LANs have not followed yet.
+    /// True if the DSR rules are written, but the elements for interfaces and peers have not been updated yet.
     lacks_lans: bool,
-    /// The servers whose open connections are being recorded, and when to look at them again.
+    /// The virtual servers whose open connections are being recorded, and when to check them again.
     postponed: Option<(Vec<Server>, Instant)>,
-    /// The thread that compares the records with conntrack. It runs while any server is steered.
+    /// The thread that syncs the flow records with conntrack. It runs while any virtual server uses DSR.
     reviewer: Option<Reviewer>,
     kept: watch::Sender<Option<KeptFlows>>,
     drain: Duration,
@@ -74,15 +74,15 @@ impl<S: Socket> SteeringTable<S> {
         }
     }
 
-    /// Reads the table that the previous agent has left.
+    /// Reads the DSR nftables table that the previous agent has left.
     pub(super) async fn read(&mut self) -> Result<Adopted, Error> {
         self.table.read().await?;
-        // The first sync must visit every server in the table.
+        // The first sync must visit every virtual server in the adopted table.
         self.table.request(Resync::BeforeNextChange);
         Ok(Adopted::new(self.table.record().held().clone()))
     }
 
-    /// When the table next has timed work. `None` after an error, because the next audit retries.
+    /// When the next probe, removal or drain deadline is due. `None` after an error, because the next audit retries.
     pub(super) fn next_deadline(&self, desired: &Desired) -> Option<Instant> {
         self.retired
             .values()
@@ -101,7 +101,7 @@ impl<S: Socket> SteeringTable<S> {
             .filter(|_| self.hooked.is_some() && self.table.is_trusted())
     }
 
-    /// Counts the probes that have come back and sends the next ones, if that is due.
+    /// When probing is due, counts the path probes that peers have returned and sends the next probes.
     pub(super) async fn probe(
         &mut self,
         socket: &ProbeSocket,
@@ -115,7 +115,7 @@ impl<S: Socket> SteeringTable<S> {
             return;
         };
         let Ok(returned) = self.table.kernel().learned(name::RETURNED).await else {
-            // Without the table no probe comes back, which says nothing about the members.
+            // Without the DSR table no returned probe is counted, so resync the table instead of marking peers as failed.
             return self.table.distrust();
         };
         let mut counts = BTreeMap::new();
@@ -137,32 +137,32 @@ impl<S: Socket> SteeringTable<S> {
         }
     }
 
-    /// Tells the members that a node that steers nothing keeps no flows.
+    /// If this node steers no virtual server, reports to its peers that it has no DSR flows.
     pub(super) fn report_if_unused(&self, desired: &Desired) {
         if self.reviewer.is_none() && (desired.is_empty() || self.table.is_trusted()) {
             self.kept.send_replace(Some(KeptFlows::default()));
         }
     }
 
-    /// Whether a node is among the programmed targets of a server.
+    /// Whether `node` is among the programmed DSR targets of a virtual server.
     pub(super) fn has_target(&self, server: Server, node: &str) -> bool {
         let group = self.table.record().group(server);
         self.table.is_trusted() && group.is_some_and(|group| group.targets.contains_key(node))
     }
 
-    /// Whether a server waits for the records of its open connections.
+    /// Whether DSR for any virtual server is postponed until its open connections are recorded.
     pub(super) fn has_postponed(&self) -> bool {
         self.postponed.is_some() && self.table.is_trusted()
     }
 
-    /// Returns the kernel's errors and a warning about full record sets. Also sets the usage metric.
+    /// Returns the kernel's errors and a warning about nearly full flow record sets. Also sets the usage metric.
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         let records = self.reviewer.as_ref().map_or(0, Reviewer::most_records);
         let usage = usage::report(Table::DirectRecords, (records, MAX_RECORDS), &self.meter);
         self.table.problems().chain(usage)
     }
 
-    /// Programs the `touched` virtual servers and any work that is due. `local` has the datapath's VIPs. Returns whether that succeeded.
+    /// Programs the `touched` virtual servers and any work that is due. `local` has the datapath's VIPs. Returns true on success.
     pub(super) async fn sync(
         &mut self,
         desired: &Desired,
@@ -322,7 +322,7 @@ impl<S: Socket> SteeringTable<S> {
             let names = devices.into_values().map(str::to_owned).collect();
             self.table.kernel().set_devices(&names);
             match before {
-                // The record must keep the groups that are in use.
+                // Rewrite only the rules, because the cached state must keep the node groups that are in use.
                 Some(_) => self.table.kernel().prepare().await?,
                 None => self.table.restore().await?,
             }
@@ -335,7 +335,7 @@ impl<S: Socket> SteeringTable<S> {
         Ok(())
     }
 
-    /// Records the connections of servers that are not steered yet: first those that begin from now on, and then the older ones.
+    /// Creates flow records for virtual servers that are not steered yet: first for new connections, then for existing ones.
     async fn adopt(&mut self, wanted: &[Server]) -> Result<(), Error> {
         let (mut ops, mut fronts) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
@@ -385,19 +385,19 @@ impl<S: Socket> SteeringTable<S> {
             }
         }
         self.table.commit(&ops).await?;
-        // These clients go to other nodes now, and must not return when the next pod starts here.
+        // This node's UDP and affinity clients go to other nodes now, and must not return when the next pod starts here.
         if let Some(reviewer) = &self.reviewer {
             reviewer.forget_clients(given_up);
         }
         Ok(())
     }
 
-    /// Whether the table was flushed or replaced. The next [`SteeringTable::sync`] repairs it.
+    /// Whether the DSR nftables table was flushed or replaced. The next [`SteeringTable::sync`] repairs it.
     pub(super) async fn check(&mut self) -> bool {
         self.hooked.is_some() && self.table.is_trusted() && self.table.check().await
     }
 
-    /// Looks for any other change to the table. The next [`SteeringTable::sync`] repairs it.
+    /// Checks the whole DSR table for third-party changes. The next [`SteeringTable::sync`] repairs them.
     pub(super) async fn audit(&mut self) {
         self.count().await;
         if self.hooked.is_some() {
@@ -405,7 +405,7 @@ impl<S: Socket> SteeringTable<S> {
         }
     }
 
-    /// Passes the counters on to the metrics.
+    /// Exports the nftables counters of steered packets and flow searches as metrics.
     pub(super) async fn count(&mut self) {
         if self.hooked.is_some()
             && let Ok(steered) = self.table.kernel().counted(name::STEERED).await

@@ -18,18 +18,18 @@ use crate::datapath::ipvs::rules::affinity::remember;
 use crate::plan::direct::Direct;
 use crate::plan::{DNS, FrontKey};
 
-/// How long a node may take to report the flows that it keeps in the buckets that it has lost.
+/// How long a node may take to report its remaining flows in hash buckets that moved to other nodes.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
 /// The limit on the average number of former targets per bucket, since each takes a map element. Above it, a flow search visits all nodes.
 const MAX_FORMER_TARGETS: u32 = 8;
-/// The highest fair load on a target, as a percentage of the load that it would get with NAT.
+/// The highest acceptable load on a DSR target node, as a percentage of the load that it would get with NAT.
 const MAX_LOAD_PERCENT: u64 = 150;
 /// How long targets may exceed `MAX_LOAD_PERCENT` before the fallback to NAT. A starting or recovering node is a target by then.
 pub(super) const MAX_UNFAIR_TIME: Duration = Duration::from_secs(2);
 /// A node keeps its UDP flows and affinities for this long after its endpoints have changed while its agent is down.
 pub(super) const MAX_OUTDATED_TIME: Duration = Duration::from_secs(5);
 
-/// The inputs of a decision that all virtual servers share.
+/// The inputs for choosing DSR target nodes that all virtual servers share.
 pub(super) struct Context<'a> {
     pub(super) me: &'a str,
     pub(super) lans: &'a Lans,
@@ -38,13 +38,13 @@ pub(super) struct Context<'a> {
     pub(super) unanswering: &'a BTreeMap<SmolStr, (Family, u32)>,
     pub(super) adopted: &'a Adopted,
     pub(super) assignments: &'a mut Assignments,
-    /// Whether this is the agent's first decision, so that recent changes are unknown.
+    /// Whether the agent is choosing target nodes for the first time since it started, so that recent changes are unknown.
     pub(super) is_first: bool,
     pub(super) now: Instant,
 }
 
-/// Whether a new flow looks like an established session to the steering node. Avoiding a target then moves its sessions, which is
-/// irreversible.
+/// Whether the steering node cannot tell new flows from established sessions: with affinity, or UDP other than DNS. Avoiding a target node
+/// then moves its sessions irreversibly.
 fn has_hidden_sessions(((_, port, protocol), direct): (FrontKey, &Direct)) -> bool {
     direct.affinity > Some(0) || protocol == Protocol::Udp && (port, protocol) != DNS
 }
@@ -67,7 +67,7 @@ impl Context<'_> {
     }
 }
 
-/// Whether a virtual server must not use a path.
+/// Whether a virtual server must avoid a peer whose layer 2 path is in `state`.
 fn is_broken(state: State, server: (FrontKey, &Direct)) -> bool {
     state == State::Failed || matches!(state, State::Lossy { .. }) && !has_hidden_sessions(server)
 }
@@ -80,9 +80,9 @@ pub(super) struct Targets {
     programmed: BTreeMap<SmolStr, u64>,
     /// The nodes whose kernels have missed a change of their endpoints, and until when they keep their sessions.
     outdated: BTreeMap<SmolStr, Instant>,
-    /// The buckets that each node previously owned, and until when the node's own report of kept flows may omit them.
+    /// The hash buckets that each node previously owned, and until when the node's report of its remaining flows may omit them.
     former: BTreeMap<SmolStr, (Buckets, Instant)>,
-    /// The nodes with endpoints that were unreachable at the last decision.
+    /// The nodes with endpoints that were unreachable when targets were last chosen.
     unreachable: BTreeSet<SmolStr>,
     /// When the virtual server falls back to NAT because its targets are overloaded.
     falls_back_at: Option<Instant>,
@@ -150,7 +150,7 @@ impl Targets {
         }
     }
 
-    /// Chooses the group of a virtual server on `lan`. `leaving` has the nodes that recently had endpoints.
+    /// Chooses the target nodes of a virtual server on `lan`. `leaving` has the nodes that recently had endpoints.
     pub(super) fn decide(
         &mut self,
         (front, direct): (FrontKey, &Direct),
@@ -277,8 +277,8 @@ impl Targets {
         now >= *self.falls_back_at.get_or_insert(now + delay)
     }
 
-    /// Reconstructs the former targets after a start: the targets in the previous agent's table, and the bucket owners as computed without
-    /// this node.
+    /// Reconstructs the former targets after a start: the targets in the previous agent's DSR table, and the bucket owners as computed
+    /// without this node.
     fn recall(&mut self, (front, direct): (FrontKey, &Direct), lan: &Lan, cx: &mut Context<'_>) {
         let paths = cx
             .paths

@@ -10,10 +10,10 @@ use super::stale::StaleEntries;
 use crate::linux::conntrack::{Filter, Flows, Requests, lock};
 use crate::linux::sysctl::of_conntrack;
 
-/// The order of searches. UDP comes first, because its clients get no answer until their stale entries are deleted.
+/// The order of conntrack searches. UDP comes first, because its clients get no answer until their stale entries are deleted.
 pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Udp, Protocol::Sctp, Protocol::Tcp];
 
-/// A node failure may take many passes, which then share a few urgent searches.
+/// The pause between conntrack searches for unanswered SYNs, so that the many syncs after a node failure share a few searches.
 const URGENT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut requests: Requests) {

@@ -13,7 +13,7 @@ use crate::config::Kind;
 use crate::linux::conntrack::{Flow, MIN_PAUSE_PER_LISTING_TIME};
 use crate::plan::FrontKey;
 
-/// The pause before a deletion that failed is repeated.
+/// The delay before a failed conntrack deletion is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum pause after a TCP search, per conntrack entry. The kernel walks all entries, and while none matches the filter, that CPU
 /// handles no packets (`ctnetlink_dump_table`).
@@ -35,7 +35,7 @@ impl Allowed {
     }
 }
 
-/// Which TCP connections to an endpoint end.
+/// Which of an endpoint's TCP connections are deleted from conntrack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::datapath) enum Ending {
     /// Connections that were never answered, or were reset.
@@ -54,7 +54,7 @@ pub(super) struct Search {
 #[derive(Debug)]
 pub(super) struct StaleEntries {
     datapath: Kind,
-    /// The virtual servers that need a search which has not begun.
+    /// The virtual servers that are waiting for a conntrack search, by protocol.
     due: BTreeMap<Protocol, BTreeSet<SocketAddr>>,
     allowed: BTreeMap<FrontKey, Allowed>,
     endings: BTreeSet<(FrontKey, SocketAddr, Ending)>,
@@ -114,7 +114,7 @@ impl StaleEntries {
             .is_some_and(|allowed| !(is_translated && allowed.has(flow)))
     }
 
-    /// When the next search may begin.
+    /// When the next conntrack search may begin, or `None` if none is scheduled.
     pub(super) fn next_search(&self, now: Instant) -> Option<Instant> {
         self.due
             .keys()
@@ -122,7 +122,7 @@ impl StaleEntries {
             .min()
     }
 
-    /// Begins the search for a protocol, if one is due.
+    /// Begins the conntrack search for a protocol, if one is due.
     pub(super) fn begin(&mut self, protocol: Protocol, now: Instant) -> Option<Search> {
         if self.not_before.get(&protocol).is_some_and(|at| *at > now) {
             return None;
@@ -134,7 +134,7 @@ impl StaleEntries {
         })
     }
 
-    /// Ends a search, and schedules it again if it failed. `entries` is the size of the conntrack table, which sets the pause for TCP.
+    /// Ends a conntrack search, and reschedules a failed one. `entries` is the conntrack table's size, which sets the pause for TCP.
     pub(super) fn finish(&mut self, search: Search, has_worked: bool, entries: u32, now: Instant) {
         let protocol = search.protocol;
         if !has_worked {

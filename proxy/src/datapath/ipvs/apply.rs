@@ -10,8 +10,8 @@ use crate::datapath::kernel::Observed;
 use crate::linux::ipvs::{Reals, VirtualServer};
 use crate::linux::nft::rule::Family;
 
-/// Makes the record share its real server lists with the desired state where they are equal. Each endpoint is then in memory once, however
-/// many IPs and ports its Service has.
+/// Makes the cached kernel state share its real server lists with the desired state where they are equal. Each endpoint is then in memory
+/// once, however many IPs and ports its Service has.
 pub fn share(held: &mut Observed, lowered: &Lowered, touched: &Touched) {
     for id in &touched.servers {
         if let (Some((_, reals)), Some(wanted)) = (held.servers.get_mut(id), lowered.server(id))

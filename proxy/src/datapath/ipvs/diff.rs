@@ -64,7 +64,7 @@ pub fn full(
     all
 }
 
-/// The virtual servers that are ours and that no Service needs.
+/// The virtual servers that ferrolb owns and that no Service needs.
 ///
 /// ferrolb owns the virtual servers on the addresses of `kube-ipvs0`, in the NodePort range on this node's IPs, with a key in our nftables
 /// map, or behind our firewall marks.
@@ -121,8 +121,8 @@ pub fn diff(held: &Observed, desired: &impl AsRef<Lowered>, touched: &Touched) -
     phases.in_order()
 }
 
-/// Moves the changes of set elements to the end, for a takeover from kube-proxy. Its rules get the packets until our elements exist, so no
-/// connection needs to be refused meanwhile.
+/// Moves the changes of set elements to the end, for a takeover from kube-proxy. kube-proxy's rules handle packets until ferrolb's elements
+/// exist, so no connection needs to be refused meanwhile.
 pub(super) fn elements_last(ops: &mut [Op]) {
     ops.sort_by_key(|op| matches!(op, Op::AddElement(..) | Op::DelElement(..)));
 }
@@ -238,7 +238,7 @@ impl Phases {
     }
 }
 
-/// How the masquerade class of a virtual server changes.
+/// How a virtual server's SNAT behaviour changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MasqueradeChange {
     /// All clients were masqueraded; now the client source IP is preserved.

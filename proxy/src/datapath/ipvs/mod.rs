@@ -45,11 +45,11 @@ pub struct Ipvs<K> {
     reconciler: Reconciler<K>,
     /// The desired kernel state.
     lowered: Lowered,
-    /// Set from the adoption until every Service has been programmed.
+    /// True from the first read of the kernel until the first full sync.
     is_starting: bool,
     /// Whether the kernel had kube-proxy rules and no Service IP at startup.
     replaces_kube_proxy: bool,
-    /// The objects of the operations that failed in the last audit or since. They are retried without a resync.
+    /// The kernel objects whose operations failed in the last audit or since. They are retried without a resync.
     refused: Touched,
     readiness: Readiness,
     flows: FlowCleaner,
@@ -201,11 +201,11 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
 
     async fn sync_changes(&mut self, update: Update, planner: &Planner) -> Pass {
         if self.is_starting && self.reconciler.needs_resync() {
-            // A busy kernel may not answer. Then the rest is programmed from the record, and the next audit corrects it.
+            // A busy kernel may not answer. Programming then continues from the cached state, and the next audit corrects any drift.
             let _ = self.reconciler.read().await;
         }
         if !self.is_starting && update.ranges.is_some() {
-            // Other addresses and servers may be ours now.
+            // The CIDRs changed, so ferrolb may now own other IPs and virtual servers.
             self.reconciler.request(Resync::AtNextAudit);
         }
         let touched = self.lower(update, planner);
@@ -234,7 +234,7 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
         } else {
             touched.extend(self.refused.clone());
             touched.extend(lowered.touch(self.readiness.unprogrammed()));
-            // A third-party virtual server becomes ours when its address does, without any change of its own.
+            // ferrolb owns a third-party virtual server once its IP becomes a Service IP, even if the virtual server is unchanged.
             let unwanted = unwanted_servers(held, lowered, state, &self.marks);
             touched.servers.extend(unwanted);
         }

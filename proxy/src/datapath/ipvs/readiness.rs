@@ -15,10 +15,10 @@ use crate::plan::Planned;
 
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
-    /// The interface or the table is wrong, so that nothing is served.
+    /// True if `kube-ipvs0` or the nftables table is missing or damaged, so that no Service is served.
     is_unprepared: bool,
     unprogrammed: BTreeSet<ObjectKey>,
-    /// The `unprogrammed` Services that are complete in one family.
+    /// The `unprogrammed` Services that are fully programmed in one IP family, each with that family.
     partial: BTreeMap<ObjectKey, Family>,
     changed_addresses: BTreeSet<IpAddr>,
     changed_services: Planned,
@@ -37,7 +37,7 @@ impl Readiness {
         self.is_programmed(key) || self.partial.get(key) == Some(&family)
     }
 
-    /// Marks a Service as incomplete, except in the first of its families that `is_complete`. Returns whether it was complete.
+    /// Marks a Service as unprogrammed, except in its first IP family that `is_complete`. Returns true if it was programmed before.
     fn set_unprogrammed(
         &mut self,
         key: &ObjectKey,
@@ -62,7 +62,7 @@ impl Readiness {
         &self.unprogrammed
     }
 
-    /// After a failed repair: withdraws the Services whose addresses or servers are gone. Others keep their status.
+    /// After a failed repair, marks the Services whose IPs or virtual servers are gone as unprogrammed.
     pub(super) fn withdraw_lost(&mut self, held: &Observed, lowered: &Lowered) {
         for (key, service) in lowered.services() {
             let is_lost = self.is_unprepared || !stands(held, service);
@@ -75,7 +75,7 @@ impl Readiness {
         }
     }
 
-    /// After a pass, marks each touched Service as programmed if all its objects are in the kernel.
+    /// After a sync, marks each touched Service as programmed if all its objects are in the kernel.
     pub(super) fn update(&mut self, touched: Touched, held: &Observed, lowered: &Lowered) {
         self.changed_addresses.extend(touched.addresses);
         for (key, plan) in touched.services {
@@ -95,7 +95,7 @@ impl Readiness {
         }
     }
 
-    /// The addresses that may have changed since the last call, each with whether all of its Services are programmed in its family.
+    /// The Service IPs that may have changed since the last call, each with whether all of its Services are programmed in its family.
     pub(super) fn take_addresses(&mut self, lowered: &Lowered) -> BTreeMap<IpAddr, bool> {
         let changed = std::mem::take(&mut self.changed_addresses).into_iter();
         let is_ready = |addr| {
@@ -118,8 +118,9 @@ impl Readiness {
     }
 }
 
-/// Whether the kernel lets this node serve nothing. Either the interface or the table is missing and cannot be made, or the kernel has
-/// refused a part of every Service. `complete` says for each virtual server whether its Service is in the kernel, at least in one family.
+/// Whether the kernel lets this node serve nothing. Either `kube-ipvs0` or the nftables table is missing and cannot be created, or the
+/// kernel has refused a part of every Service. `complete` says for each virtual server whether its Service is in the kernel, at least in
+/// one family.
 ///
 /// While one Service is complete, the kernel works. Refusals for other Services are problems of those Services, not of the node.
 fn fails(unprepared: bool, complete: impl Iterator<Item = bool>) -> bool {

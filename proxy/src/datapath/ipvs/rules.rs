@@ -14,10 +14,10 @@ mod mark;
 
 use chains::{base_chains, counting, dispatch, family_chains, shared_classes};
 
-/// Name of the table, of family `inet`.
+/// The name of the IPVS datapath's `inet` nftables table.
 pub const TABLE: &str = "ferrolb";
 
-/// The table with all its sets, maps, chains and rules, without elements.
+/// The IPVS datapath's nftables table with all its sets, maps, chains and rules, without elements.
 pub fn table() -> Table {
     Table {
         name: TABLE,

@@ -1,4 +1,4 @@
-//! Chooses the samples for a check of the IPVS datapath: the interface, the table, and a different virtual server each time.
+//! Chooses the samples for a check of the IPVS datapath: `kube-ipvs0`, the nftables table, and a different virtual server each time.
 //!
 //! IPVS has no generation or handle that would reveal an `ipvsadm-restore`. But an outdated save lacks the latest change, so each check
 //! also samples the virtual server that changed last.
@@ -9,7 +9,7 @@ use crate::linux::ipvs::VirtualServerId;
 use crate::linux::{KernelError, Op};
 use crate::reconciler::Reconciler;
 
-/// A check leaves virtual servers with more real servers to the audit, so that its cost is bounded.
+/// The most real servers that a spot check compares. Larger virtual servers are left to the audit, to bound the check's cost.
 const MAX_SAMPLED_REAL_SERVERS: usize = 64;
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl Sampler {
         self.last_changed = changed.or(self.last_changed);
     }
 
-    /// Compares the samples with the kernel. A missing virtual server is removed from the record.
+    /// Spot-checks the kernel, and returns any damage. A missing virtual server is removed from the cached kernel state.
     pub(super) async fn check(
         &mut self,
         reconciler: &mut Reconciler<impl Kernel>,
@@ -41,7 +41,7 @@ impl Sampler {
         let is_trusted = reconciler.is_trusted();
         let (kernel, held) = reconciler.split();
         self.sentinel = lowered.server_after(self.sentinel.as_ref());
-        // A server or an address that the kernel refused is known to be missing.
+        // Skip a virtual server or IP that the kernel refused, because its absence is not damage.
         let sentinel = self.sentinel.filter(|id| {
             let bound = match id {
                 VirtualServerId::Address { addr, .. } => {

@@ -16,13 +16,13 @@ use crate::snapshot::proxy_problem;
 
 type Names = BTreeSet<&'static str>;
 
-/// Whether no other scheduler can take the place of this one.
+/// Whether the scheduler `name` has no substitute: true for round robin while it is the default.
 fn is_last_resort(name: &str, lowered: &Lowered) -> bool {
     let usual = lowered.usual();
     name == usual.name && usual == Scheduler::ROUND_ROBIN
 }
 
-/// Returns all missing schedulers if the batch revealed a new one that has a substitute.
+/// Returns all missing IPVS schedulers if `applied` reveals a new one that has a substitute, and otherwise `None`.
 pub(super) fn newly_lacking(
     applied: &Applied,
     lowered: &Lowered,
@@ -41,7 +41,7 @@ pub(super) fn newly_lacking(
     (!new.is_empty()).then(|| known | &new)
 }
 
-/// Turns the missing schedulers that were not replaced into errors of the batch.
+/// Adds an error to `applied` for each missing IPVS scheduler that was not substituted.
 pub(super) fn keep_errors(applied: &mut Applied, lowered: &Lowered) {
     for (name, error) in std::mem::take(&mut applied.lacking) {
         if is_last_resort(name, lowered) || !lowered.lacking().contains(name) {

@@ -8,13 +8,13 @@ use crate::linux::nft::Nft;
 /// Why rules could not keep a client with its endpoint at all addresses of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AffinityFailure {
-    /// The map of clients was full.
+    /// The nftables map of clients with session affinity was full.
     Crowded,
     /// The client's connection had a third-party conntrack mark.
     Marked,
 }
 
-/// The failures that were counted since the last call. If a map of clients was full, all of those maps are emptied.
+/// Returns the session affinity failures since the last call. If an nftables map of clients was full, flushes all client maps.
 pub(crate) async fn failures(
     nft: &mut Nft<impl Socket>,
 ) -> Result<Vec<AffinityFailure>, KernelError> {

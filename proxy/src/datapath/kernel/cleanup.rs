@@ -40,8 +40,8 @@ pub fn kept_forwarding(config: &LinuxConfig) -> Vec<(&'static str, Vec<String>)>
     Sysctls::new(config.net_sysctls.clone(), &config.state_dir).kept_forwarding()
 }
 
-/// Removes the IPVS datapath from the network namespace of this thread, and restores all sysctls. It works on a kernel without IPVS too.
-/// If the addresses that must stay are unknown, nothing is removed.
+/// Removes the IPVS datapath from the network namespace of this thread, and restores all sysctls. It works on a kernel without IPVS too. If
+/// the stored `excludeCIDRs` cannot be read, nothing is removed.
 pub async fn cleanup(config: LinuxConfig) -> Vec<KernelError> {
     match IpvsRemoval::open(config) {
         Ok(removal) => {
@@ -54,7 +54,7 @@ pub async fn cleanup(config: LinuxConfig) -> Vec<KernelError> {
 }
 
 /// Removes the leftovers of the IPVS datapath or kube-proxy's ipvs mode, except for the settings that the nftables datapath needs too.
-/// Returns whether there were any. Without leftovers, `ip_vs` is not loaded.
+/// Returns true if there were leftovers. Without leftovers, `ip_vs` is not loaded.
 pub async fn remove_ipvs(config: LinuxConfig) -> Result<bool, KernelError> {
     drain_and_remove_ipvs(config, None).await
 }
@@ -68,7 +68,7 @@ pub(crate) async fn drain_and_remove_ipvs(
     if !has_table && !Links::open(None, None, Vec::new())?.exists().await? {
         return Ok(false);
     }
-    // Only the table and the interface identify our virtual servers, so both must stay for a retry if IPVS cannot be opened.
+    // Only the nftables table and `kube-ipvs0` identify ferrolb's virtual servers, so keep both for a retry if IPVS cannot be opened.
     let ipvs = IpVs::open().await?;
     let node = SurroundingsReader::open(None)?.read(&[]).await?.interfaces;
     let removal = IpvsRemoval::open(config)?;
@@ -76,10 +76,10 @@ pub(crate) async fn drain_and_remove_ipvs(
     errors.into_iter().next().map_or(Ok(true), Err)
 }
 
-/// Removes the table and the routes of the nftables datapath. Returns whether there were any.
+/// Removes the table and the routes of the nftables datapath. Returns true if either existed.
 ///
-/// Conntrack goes on translating open connections while any table has a chain of type nat. That is right for TCP, but nobody would
-/// move a UDP client when its endpoint leaves.
+/// Conntrack goes on translating open connections while any table has a chain of type nat. That is right for TCP, but nobody would move a
+/// UDP client when its endpoint leaves.
 pub async fn remove_nftables(meter: Meter) -> Result<bool, KernelError> {
     let Some(servers) = remove_nat_table().await? else {
         return Ok(false);
@@ -96,7 +96,7 @@ pub async fn remove_nftables(meter: Meter) -> Result<bool, KernelError> {
 pub(crate) async fn remove_nat_table() -> Result<Option<BTreeSet<SocketAddr>>, KernelError> {
     let (mut nft, mut routes) = (Nft::open(nat::table())?, LocalRoutes::open()?);
     let ops = Vec::from_iter(routes.read().await?.0.into_iter().map(Op::DelAddress));
-    // Without the table, a route would lead to this node's sockets.
+    // Remove the local routes first: without the nftables table, they would expose this node's sockets on Service IPs.
     if let Some((_, error)) = routes.apply(&ops).await.pop() {
         return Err(error);
     }
@@ -125,7 +125,7 @@ pub(crate) async fn remove_all_but_ipvs(config: &LinuxConfig) -> Vec<KernelError
 }
 
 /// Removes only what kube-proxy in ipvs mode does not take over: the nftables table, which nobody updates any more, and the firewall-mark
-/// servers. Open connections continue, so a server that has some stays. Returns the number of those connections.
+/// servers. Open connections continue, so a fwmark server with connections stays. Returns the number of those connections.
 pub async fn leave_to_kube_proxy(config: LinuxConfig) -> Result<u64, Vec<KernelError>> {
     let mut errors = remove_all_but_ipvs(&config).await;
     match leave_virtual_servers(config).await {
@@ -141,7 +141,7 @@ pub(crate) async fn leave_virtual_servers(config: LinuxConfig) -> Result<u64, Ve
     let marks = config.marks;
     let mut ipvs = IpVs::open().await.map_err(|error| vec![error])?;
     let mut nft = Nft::open(config.table).map_err(|error| vec![error])?;
-    // Without the table, no packet gets a mark any more.
+    // Delete the nftables table first, so that no new connection reaches a fwmark server.
     let mut errors: Vec<KernelError> = nft.delete().await.err().into_iter().collect();
     let servers = ipvs.read().await.map_err(|error| errors.push(error));
     let ours = servers.unwrap_or_default().0.into_keys();
@@ -202,7 +202,7 @@ impl IpvsRemoval {
         errors
     }
 
-    /// Removes our virtual servers, and returns the kernel's refusals. Fails if the kernel cannot be read.
+    /// Removes ferrolb's virtual servers, and returns the errors of refused deletions. Fails if the kernel cannot be read.
     async fn remove_servers(
         &mut self,
         ipvs: &mut IpVs<NetlinkSocket>,
@@ -217,7 +217,7 @@ impl IpvsRemoval {
         let mut ours = Vec::from_iter(ipvs.read().await?.0.into_keys());
         ours.retain(|id| held.owns(id, excluded, marks, is_node_port));
         if let Some(limit) = drain {
-            // Without its elements, the table leaves new connections to the other proxy.
+            // Empty the nftables sets, so that new connections go to the other proxy.
             let mut ops = Vec::new();
             for (set, elements) in &held.elements {
                 ops.extend(elements.iter().map(|e| Op::DelElement(set, e.clone())));
@@ -227,7 +227,7 @@ impl IpvsRemoval {
         }
         let ops = Vec::from_iter(ours.into_iter().map(Op::DelVirtualServer));
         let mut refused = ipvs.apply(&ops).await;
-        // Service IPs are ours in excluded ranges too. Without the table, they would lead to this node's sockets.
+        // Remove Service IPs in `excludeCIDRs` too. Without the nftables table, they would expose this node's sockets.
         let is_excluded = |addr: &IpAddr| excluded.iter().any(|net| net.contains(addr));
         let served = held.addresses.iter().copied().filter(is_excluded);
         let served = served.filter(|addr| held.is_of_a_service(*addr));

@@ -1,4 +1,4 @@
-//! The settings of the real kernel.
+//! The configuration of a datapath on a real Linux kernel.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU32;
@@ -24,7 +24,7 @@ pub struct LinuxConfig {
     pub node_v6: Option<Ipv6Addr>,
     /// Where the old values of sysctls are kept for a cleanup after a restart.
     pub state_dir: PathBuf,
-    /// Where the sysctls are; [`NET`] on a real machine.
+    /// The directory of the network sysctls; [`NET`] on a real machine.
     pub net_sysctls: PathBuf,
     /// IPVS timeouts: TCP, TCP after FIN, UDP. Zero keeps the host's value, except that Linux's TCP default is raised to conntrack's.
     pub ipvs_timeouts: [Duration; 3],
@@ -32,7 +32,7 @@ pub struct LinuxConfig {
     pub conntrack: Conntrack,
     /// Addresses and virtual servers in these networks are never changed.
     pub exclude_cidrs: Vec<IpNet>,
-    /// Firewall marks of our virtual servers.
+    /// The range of firewall marks for ferrolb's IPVS virtual servers.
     pub marks: RangeInclusive<u32>,
     /// The static part of the nftables table.
     pub table: Table,

@@ -11,7 +11,7 @@ use crate::linux::{KernelError, StrictChain, Traffic};
 use crate::plan::FrontKey;
 use crate::surroundings::Surroundings;
 
-/// New connections of one family.
+/// Counts of new connections to Services in one IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Arrivals {
     /// New connections to Service IPs.
@@ -39,11 +39,11 @@ impl std::ops::AddAssign for Attempts {
 /// Counts of the connections that a node has sent to an endpoint, by outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Outcomes {
-    /// The endpoint has not answered, or has refused.
+    /// Connections that the endpoint has not answered, or has refused.
     pub unanswered: u64,
-    /// The endpoint has answered, and the client has not completed the handshake.
+    /// Connections that the endpoint has answered, but whose handshake the client has not completed.
     pub half_open: u64,
-    /// The client completed the handshake. With UDP, the endpoint replied.
+    /// Connections with a completed handshake, and UDP flows with a reply.
     pub completed: u64,
 }
 

@@ -43,11 +43,11 @@ const EINVAL: i32 = 22;
 pub struct Memory {
     /// The state that [`Kernel::read`] returns.
     pub held: Observed,
-    /// Addresses of the node itself. Something listens on every port of them.
+    /// The node's own IPs. A simulated host socket listens on every port.
     pub node: BTreeSet<IpAddr>,
-    /// The sources of the routes to Service IPs.
+    /// The preferred source IPs of the routes to Service IPs.
     pub source: Vec<IpAddr>,
-    /// Marks of our virtual servers.
+    /// The range of firewall marks for ferrolb's IPVS virtual servers.
     pub marks: Range<u32>,
     /// The result of [`Inspect::read_surroundings`]. `None` makes the call fail.
     pub around: Option<Surroundings>,
@@ -71,9 +71,9 @@ pub struct Memory {
     pub countings: usize,
     /// How often `correct_settings` was called.
     pub mends: usize,
-    /// Settings that somebody else changed.
+    /// Simulated external changes to kernel settings, which the next `correct_settings` returns.
     pub meddled: Vec<CorrectedSetting>,
-    /// The configuration whose timeouts and limits are in force, if it is not the first one.
+    /// The configuration last passed to `tune`, if any.
     pub tuned: Option<ProxyConfig>,
     /// The IPVS schedulers that this kernel is missing.
     pub lacks: BTreeSet<String>,
@@ -81,13 +81,13 @@ pub struct Memory {
     pub has_ipv6: bool,
     /// Whether [`Kernel::prepare_ipv6`] has turned forwarding on.
     pub forwards_ipv6: bool,
-    /// Operations that are refused.
+    /// Selects the operations that the simulated kernel refuses with `EINVAL`.
     pub refuse: Option<fn(&Op) -> bool>,
-    /// Operations that are done but not answered. Operations after them are not sent.
+    /// Selects an operation that is applied but not acknowledged. The rest of its batch is not sent.
     pub swallow: Option<fn(&Op) -> bool>,
     /// Makes `apply` hang without a timeout.
     pub hangs: bool,
-    /// The time, in seconds.
+    /// The simulated time, in seconds.
     pub now: u32,
     /// Every requested operation.
     pub log: Vec<Op>,
@@ -104,19 +104,19 @@ pub struct Memory {
 pub struct MemoryKernel(Arc<Mutex<Memory>>);
 
 impl MemoryKernel {
-    /// A kernel of a node with these addresses.
+    /// Creates an in-memory kernel for a node with these IPs.
     pub fn new(node: impl IntoIterator<Item = IpAddr>) -> Self {
         Self(Arc::new(Mutex::new(Memory::new(node))))
     }
 
-    /// Gives access to the state.
+    /// Locks and returns the simulated kernel state.
     pub fn lock(&self) -> MutexGuard<'_, Memory> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Memory {
-    /// A fresh kernel of a node with these addresses.
+    /// Creates an empty simulated kernel state for a node with these IPs.
     pub fn new(node: impl IntoIterator<Item = IpAddr>) -> Self {
         Self {
             held: Observed::default(),
@@ -159,7 +159,7 @@ impl Memory {
         self.table = table;
     }
 
-    /// Creates the dummy interface and loads the table. Existing elements stay.
+    /// Creates the dummy interface and loads the nftables table. Existing elements stay.
     pub fn prepare(&mut self) {
         for set in self.table.programmed() {
             self.held.elements.entry(set.name).or_default();
@@ -198,7 +198,7 @@ impl Memory {
         packet::Stack::new(table, held, node, &mut self.flows, self.now).send(packet, marks)
     }
 
-    /// Applies a batch. Consecutive element operations form a transaction; all others are applied one by one.
+    /// Applies `ops`, and returns the index and error of each failure. Consecutive nftables element operations form one transaction.
     pub fn apply(&mut self, ops: &[Op]) -> Vec<(usize, KernelError)> {
         let silent = self.swallow.and_then(|s| ops.iter().position(s));
         if let Some((last, unsent)) = silent.and_then(|at| ops.get(at..)?.split_first()) {

@@ -30,16 +30,15 @@ pub use observed::Observed;
 /// The damage that a quick check of the kernel finds ([`Kernel::damage`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Damage {
-    /// `kube-ipvs0` is gone, recreated or down, or the table is gone, replaced or has lost its rules. Prepare again.
+    /// `kube-ipvs0` is gone, recreated or down, or the nftables table is gone, replaced or has lost its rules. Call `prepare` again.
     Ground,
     /// The virtual server that was checked is gone or replaced, or its address is not local.
     Server,
 }
 
-/// The kernel, real or in memory.
+/// The kernel operations that a datapath needs, implemented for Linux and by an in-memory simulation.
 pub trait Kernel: Send {
-    /// Creates the datapath's prerequisites: `kube-ipvs0`, the table with its static rules (one transaction, existing elements kept),
-    /// sysctls.
+    /// Creates the datapath's prerequisites: `kube-ipvs0`, the static nftables rules (one transaction, existing elements kept), sysctls.
     fn prepare(&mut self) -> impl Future<Output = Result<(), KernelError>> + Send;
 
     /// Enables IPv6 forwarding. The error says why no IPv6 address can be served.
@@ -47,17 +46,17 @@ pub trait Kernel: Send {
         Ok(())
     }
 
-    /// Reads the kernel's state.
+    /// Reads the Service IPs, virtual servers and nftables elements from the kernel.
     fn read(&mut self) -> impl Future<Output = Result<Observed, KernelError>> + Send;
 
-    /// Whether the kernel still has the virtual servers and the table that the last [`Kernel::read`] and the operations since then
-    /// left in `held`. If so, the counters in `held` are renewed. Real servers are not read.
+    /// Returns true if the kernel's virtual servers and nftables table match `held`, the cached kernel state, and then refreshes the
+    /// traffic counters in `held`. Real servers are not read.
     fn verify_servers(
         &mut self,
         held: &mut Observed,
     ) -> impl Future<Output = Result<bool, KernelError>> + Send;
 
-    /// Whether the kernel still has the addresses of `held`.
+    /// Returns true if the kernel's local Service IPs match `held`, the cached kernel state.
     fn verify_addresses(
         &mut self,
         held: &Observed,
@@ -69,8 +68,9 @@ pub trait Kernel: Send {
         id: VirtualServerId,
     ) -> impl Future<Output = Result<Option<Reals>, KernelError>> + Send;
 
-    /// A quick check for what a foreign flush removes: `kube-ipvs0`, the table, and one virtual server with its address. The cost
-    /// does not depend on how much is programmed. It does not check single elements, rules or servers: [`Kernel::read`] does.
+    /// A quick check for the objects that a third-party flush removes: `kube-ipvs0`, the nftables table, and one virtual server with its
+    /// address. The cost does not depend on how much is programmed. It does not check single elements, rules or servers: [`Kernel::read`]
+    /// does.
     fn damage(
         &mut self,
         sentinel: Option<&VirtualServerId>,
@@ -93,8 +93,8 @@ pub trait Kernel: Send {
     /// unanswered operation ([`KernelError::is_unanswered`]: it may or may not be done) the rest is not sent.
     fn apply(&mut self, ops: &[Op]) -> impl Future<Output = Vec<(usize, KernelError)>> + Send;
 
-    /// Deletes the conntrack entries of the flows to `servers` for which `is_stale` holds. Returns whether that worked; if not, the
-    /// caller tries again. The default is for a kernel without conntrack: it deletes nothing and succeeds.
+    /// Deletes the conntrack entries of the flows to `servers` for which `is_stale` holds. Returns true on success; otherwise the caller
+    /// tries again. The default is for a kernel without conntrack: it deletes nothing and succeeds.
     fn delete_flows(
         &mut self,
         protocol: Protocol,
@@ -145,7 +145,7 @@ pub trait Kernel: Send {
 
 /// The operations that the nftables datapath needs beyond a [`Kernel`].
 pub trait NatKernel: Kernel + Inspect {
-    /// Whether the kernel has the address, or the key of the element, that an operation adds. It takes one request.
+    /// Whether the kernel has the Service IP or nftables key that `op` adds. Takes one netlink request.
     fn has(&mut self, op: &Op) -> impl Future<Output = Result<bool, KernelError>> + Send;
 
     /// The earlier name of [`Kernel::delete_flows`], kept for callers. The proxy does not call it.

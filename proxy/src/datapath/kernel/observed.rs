@@ -13,8 +13,7 @@ use crate::linux::Traffic;
 use crate::linux::ipvs::{Reals, VirtualServer, VirtualServerId};
 use crate::linux::nft::rule::{Element, ElementKey, Family, Key};
 
-/// The part of the kernel's state that is ours (design: addresses on `kube-ipvs0`, the virtual servers on them, our marks, our
-/// table).
+/// A snapshot of the datapath's kernel state: local Service IPs, IPVS virtual servers, and the elements of ferrolb's nftables table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Observed {
     /// Addresses with a local route through `kube-ipvs0`.
@@ -26,9 +25,9 @@ pub struct Observed {
     pub servers: BTreeMap<VirtualServerId, (VirtualServer, Arc<Reals>)>,
     /// The traffic counters of each virtual server since its creation.
     pub traffic: BTreeMap<VirtualServerId, Traffic>,
-    /// Elements of each set and map of the table. A missing set means that the table is missing or incomplete.
+    /// Elements of each set and map of ferrolb's nftables table. A missing set means that the table is missing or incomplete.
     pub elements: BTreeMap<&'static str, BTreeSet<Element>>,
-    /// Whether the static rules are loaded, in this version.
+    /// Whether this ferrolb version's static nftables rules are loaded.
     pub rules_loaded: bool,
     /// The counts that [`super::memory::MemoryKernel`] returns for [`super::Inspect::arrivals`]. A real kernel counts only on request.
     pub arrivals: [Arrivals; 2],
@@ -41,7 +40,7 @@ impl AsMut<Self> for Observed {
 }
 
 impl Observed {
-    /// Whether there is no address, virtual server or element.
+    /// Whether there is no Service IP, virtual server or nftables element.
     pub fn is_empty(&self) -> bool {
         let no_elements = self.elements.values().all(BTreeSet::is_empty);
         self.addresses.is_empty()
@@ -50,7 +49,7 @@ impl Observed {
             && no_elements
     }
 
-    /// The element under a key of a set or map.
+    /// The element under `key` in the nftables set or map `set`.
     pub fn element(&self, set: &str, key: &ElementKey) -> Option<&Element> {
         let first = Element {
             key: key.clone(),
@@ -60,14 +59,14 @@ impl Observed {
         (element.key == *key).then_some(element)
     }
 
-    /// Whether our table lists `addr` as a Service IP.
+    /// Whether ferrolb's nftables table lists `addr` as a Service IP.
     pub(crate) fn is_of_a_service(&self, addr: IpAddr) -> bool {
         let key = [Key::Addr(addr)].into();
         self.element(set::vip(Family::of(addr)), &key).is_some()
     }
 
-    /// Whether a virtual server is ours. That is one on an address of `kube-ipvs0`, no matter who put it there, or on an address
-    /// that `also` names, except for the excluded ranges; one whose key is in our own map; or one behind one of our marks.
+    /// Whether ferrolb owns a virtual server. True if the virtual server is in the `svc` map or has a firewall mark in `marks`. Outside
+    /// `excluded`, also true if its IP is on `kube-ipvs0` (whoever added the IP) or `also` accepts its IP and port.
     pub fn owns(
         &self,
         id: &VirtualServerId,

@@ -23,9 +23,9 @@ pub(super) struct Parts<S> {
 /// The routes that make Service IPs local.
 #[derive(Debug)]
 pub(super) enum Routes<S> {
-    /// Through `kube-ipvs0`, for the IPVS datapath.
+    /// Local routes through `kube-ipvs0`, for the IPVS datapath.
     Dummy(Links<S>),
-    /// Through `lo`, for the nftables datapath.
+    /// Local routes through `lo`, for the nftables datapath.
     Loopback(LocalRoutes),
 }
 
@@ -45,7 +45,7 @@ impl<S: Socket> Routes<S> {
         }
     }
 
-    /// Checks the interface, and the route to `addr`.
+    /// Checks `kube-ipvs0` (with IPVS only) and the local route to `addr`.
     pub(super) async fn intact(&mut self, addr: Option<IpAddr>) -> Result<Intact, KernelError> {
         Ok(match (self, addr) {
             (Self::Dummy(links), _) => links.intact(addr).await?,
@@ -69,7 +69,7 @@ enum Part {
 }
 
 impl Part {
-    /// The part that handles an operation.
+    /// The kernel subsystem that handles `op`.
     fn of(op: &Op) -> Self {
         match op {
             Op::AddAddress(_) | Op::DelAddress(_) => Self::Links,
@@ -99,7 +99,6 @@ impl<S: Socket> Parts<S> {
         &mut self.routes
     }
 
-    /// Reads the kernel's state.
     pub(crate) async fn read(&mut self) -> Result<Observed, KernelError> {
         let (elements, rules_loaded) = self.nft.read().await?;
         let (addresses, astray) = self.routes.read().await?;
@@ -118,7 +117,7 @@ impl<S: Socket> Parts<S> {
         })
     }
 
-    /// Whether the kernel has these elements and virtual servers. If so, renews their counters.
+    /// Returns true if the kernel's nftables elements and virtual servers match `held`, and then refreshes the counters in `held`.
     pub(crate) async fn verify_servers(
         &mut self,
         held: &mut Observed,
@@ -135,7 +134,7 @@ impl<S: Socket> Parts<S> {
         Ok(true)
     }
 
-    /// Whether the kernel has these addresses.
+    /// Returns true if the kernel's local Service IPs match `held`.
     pub(crate) async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
         let (addresses, astray) = self.routes.read().await?;
         Ok(addresses == held.addresses && astray == held.astray)
@@ -174,7 +173,7 @@ impl<S: Socket> Parts<S> {
                 (Some(Part::Links), _) => self.routes.apply(run).await,
                 (Some(Part::IpVs), Some(ipvs)) => ipvs.apply(run).await,
                 (_, Some(_)) => self.nft.apply(run).await,
-                // Without IPVS the sets hold all endpoints, so it pays to save the next audit from reading them.
+                // Without IPVS the nftables sets hold all endpoints, so verify now to spare the next audit a large dump.
                 (_, None) => self.nft.apply_verified(run).await,
             };
             silent |= refusals.iter().any(|(_, e)| e.is_silence());

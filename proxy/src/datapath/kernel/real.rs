@@ -47,7 +47,7 @@ pub struct LinuxKernel {
     surroundings: SurroundingsReader,
     flows: Flows,
     sysctls: Sysctls,
-    /// The previous timeouts of IPVS.
+    /// The state file with the original IPVS timeouts, which a cleanup restores.
     timeouts: Record,
     kept: ExcludedCidrs,
     kube_proxy: KubeProxy,
@@ -77,7 +77,7 @@ impl LinuxKernel {
             Kind::Nftables => {
                 sysctls = sysctls.without_ipvs();
                 let mut nft = Nft::open(nat::table())?;
-                // A missing permission or module shows here.
+                // Fail early if a permission or kernel module is missing.
                 nft.exists().await?;
                 (None, nft, Routes::Loopback(LocalRoutes::open()?))
             }
@@ -144,7 +144,8 @@ impl LinuxKernel {
         });
     }
 
-    /// Call this before any step that can fail: without the file, a cleanup would delete the virtual servers in the excluded CIDRs.
+    /// Saves `excludeCIDRs` to the state directory. Call this before any step that can fail, or a cleanup would delete the virtual servers
+    /// in those CIDRs.
     fn store_excluded_cidrs(&mut self) -> Result<(), KernelError> {
         match self.kind {
             Kind::Ipvs => self.kept.store(&self.config.exclude_cidrs),
@@ -172,7 +173,7 @@ impl Kernel for LinuxKernel {
     async fn prepare(&mut self) -> Result<(), KernelError> {
         self.store_excluded_cidrs()?;
         if self.kind == Kind::Nftables {
-            // The table loads conntrack, which makes its sysctls appear.
+            // Creating the nftables table loads the conntrack module, which makes the conntrack sysctls appear.
             self.parts.nft().prepare().await?;
         }
         self.sysctls.prepare(&self.config.conntrack)?;

@@ -19,13 +19,13 @@ use crate::plan::ranges::FamilyRanges;
 /// A part of the kernel's state that is compared and changed as a whole. Each variant depends on those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Object {
-    /// The ranges and interfaces that belong to no Service.
+    /// The CIDRs and interfaces that belong to no Service.
     Ranges,
-    /// A pod of this node that may be its own client.
+    /// The hairpin element of a local pod that may reach itself through a Service.
     Hairpin(IpAddr),
-    /// All elements whose key begins with this address, protocol and port.
+    /// A virtual server: all nftables elements whose key begins with this IP, protocol and port.
     Server(FrontKey),
-    /// A Service IP: its element and its route.
+    /// A Service IP: its nftables elements and its local route.
     Address(IpAddr),
 }
 
@@ -144,7 +144,7 @@ impl Desired {
         self.servers_on(addr).any(|(_, server)| server.served.bind)
     }
 
-    /// Whether clients may reach an address from outside of the cluster.
+    /// Whether clients may reach a Service IP from outside of the cluster.
     pub(super) fn is_external(&self, addr: IpAddr) -> bool {
         self.servers_on(addr)
             .any(|(_, server)| server.served.bind && !server.is_cluster_ip)

@@ -18,7 +18,7 @@ use crate::linux::Op;
 use crate::linux::nft::rule::{Element, ElementKey, Family, Key, Value, Verdict};
 use crate::plan::{Clients, FrontKey, Masquerade};
 
-/// No part of a key sorts before this one.
+/// The lowest possible field of an nftables key, used as the start of range scans.
 const LOWEST: Key = Key::Addr(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
 
 /// Appends the operations that bring `object` to its desired state.
@@ -52,7 +52,7 @@ pub(super) fn diff(object: Object, desired: &Desired, held: &Observed, ops: &mut
     ops.extend(changes(&present(object, held), &wanted));
 }
 
-/// Puts operations in an order in which an address is never local without its element, and the elements form one transaction.
+/// Sorts operations so that a Service IP is never local without its `vip` element, and all element changes form one transaction.
 pub(super) fn sort(ops: &mut [Op]) {
     ops.sort_by_key(|op| match op {
         Op::DelAddress(_) => (0, ""),
@@ -95,13 +95,13 @@ fn object_of_element(name: &str, element: &Element) -> Object {
     }
 }
 
-/// The key of a virtual server with one more part.
+/// The nftables key of a virtual server (IP, protocol and port), followed by `last`.
 pub(super) fn key_with(front: FrontKey, last: Key) -> ElementKey {
     let [addr, protocol, port] = server_key(front);
     [addr, protocol, port, last].into()
 }
 
-/// The elements of an object in the kernel.
+/// The nftables elements that the kernel has for `object`.
 fn present(object: Object, held: &Observed) -> BTreeSet<Item> {
     let mut out = BTreeSet::new();
     // An object's elements are contiguous in each set, starting at `key`.
@@ -158,7 +158,7 @@ fn present(object: Object, held: &Observed) -> BTreeSet<Item> {
     out
 }
 
-/// The elements that a virtual server should have.
+/// The nftables elements that a virtual server should have.
 fn elements(front: FrontKey, server: &VirtualServer, held: &Observed) -> Vec<Item> {
     let (f, served) = (Family::of(front.0), &server.served);
     let plain = |set, value| item(set, server_key(front), value);

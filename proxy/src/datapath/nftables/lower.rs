@@ -17,7 +17,7 @@ use crate::datapath::ServiceReport;
 use crate::plan::{Backend, FrontKey, PortPlan, Reach, Served, ServicePlan};
 use crate::snapshot::scheduler_field;
 
-/// Limits kernel memory: each IP and port has its own endpoint slots, so a Service with many could exhaust it.
+/// Limits kernel memory: each IP and port has its own endpoint map entries (slots), which add up in a Service with many ports.
 const MAX_SLOTS_PER_SERVICE: usize = 131_072;
 
 /// The desired behaviour of one Service IP, port and protocol.
@@ -28,9 +28,9 @@ pub(super) struct VirtualServer {
     pub(super) is_cluster_ip: bool,
     pub(super) policy: TrafficPolicy,
     pub(super) affinity: Option<Affinity>,
-    /// The endpoint slots for each view that the virtual server has, in the order of `View::ALL`.
+    /// The endpoint selection tables: one for the traffic policy, and optionally one with all endpoints, for this node and its pods.
     pub(super) slots: [Option<Arc<Slots>>; 2],
-    /// All endpoints, sorted, including those without a slot.
+    /// All endpoints, sorted, including those that get no new connections.
     pub(super) endpoints: Arc<[Endpoint]>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Endpoint {
     pub(super) addr: SocketAddr,
     pub(super) keeps_connections: bool,
     pub(super) takes_new: bool,
-    /// The endpoint has no slot, but keeps its clients with affinity.
+    /// The endpoint gets no new clients, but keeps its clients with session affinity.
     pub(super) is_affinity_only: bool,
     pub(super) is_terminating: bool,
     pub(super) grace: Option<NonZeroU16>,

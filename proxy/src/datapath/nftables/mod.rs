@@ -42,7 +42,7 @@ use readiness::Readiness;
 use rules::name::View;
 use stale::{StaleFlows, has_left, is_withdrawn};
 
-/// A transaction takes no further object once it has this many operations. That bounds the memory of a repair.
+/// The soft limit on operations per nftables transaction, which bounds the memory of a repair.
 const MAX_OPERATIONS_PER_TRANSACTION: usize = 8192;
 
 /// The nftables [datapath](super::Datapath) of one node.
@@ -131,7 +131,7 @@ impl<K: NatKernel> Nftables<K> {
             let mut routes =
                 ops.split_off(ops.partition_point(|op| !matches!(op, Op::AddAddress(_))));
             let mut applied = self.reconciler.apply(&ops).await;
-            // Without its element, a local address would lead to the sockets of this node.
+            // Without its `vip` element, a local Service IP would expose this node's sockets.
             let held = self.reconciler.record();
             routes.retain(|op| matches!(op, Op::AddAddress(addr) if held.is_of_a_service(*addr)));
             applied.extend(self.reconciler.apply(&routes).await);
@@ -218,7 +218,7 @@ impl<K: NatKernel> Backend for Nftables<K> {
         pass
     }
 
-    /// Samples the table, and a different virtual server each time.
+    /// Spot-checks the nftables table, and a different virtual server each time.
     async fn find_damage(&mut self) -> Result<Option<Damage>, Error> {
         let (kernel, held) = self.reconciler.split();
         if let Some(damage) = kernel.damage(None).await? {
@@ -295,7 +295,7 @@ impl<K: NatKernel> Backend for Nftables<K> {
     }
 }
 
-/// The route and two elements of a virtual server. They come from the record, because a refused operation is no damage.
+/// A virtual server's route and two elements to spot-check. They come from the cached kernel state, so refused operations are not damage.
 fn samples(front: FrontKey, held: &Observed) -> Vec<Op> {
     let (family, first_slot) = (Family::of(front.0), diff::key_with(front, Key::Number(0)));
     let keys = [

@@ -15,7 +15,7 @@ pub(super) struct Readiness {
     changed_services: Planned,
 }
 
-/// The Services that cannot be served without an object.
+/// The Services that cannot be served without the kernel object `object`.
 fn users(object: Object, desired: &Desired) -> Vec<&ObjectKey> {
     match object {
         Object::Server(front) => Vec::from_iter(desired.server(&front).map(|s| &s.service)),
@@ -71,7 +71,7 @@ impl Readiness {
         fronts.len() > 0 && fronts.all(|f| lacks(Object::Server(f)) || lacks(Object::Address(f.0)))
     }
 
-    /// The addresses that may have changed since the last call, each with whether it and all its virtual servers are programmed.
+    /// The Service IPs that may have changed since the last call, each with whether it and all its virtual servers are programmed.
     pub(super) fn take_addresses(&mut self, desired: &Desired) -> BTreeMap<IpAddr, bool> {
         let changed = std::mem::take(&mut self.changed_addresses).into_iter();
         let is_ready = |addr| {

@@ -13,10 +13,10 @@ pub mod name;
 
 pub use choice::{DEFAULT_SLOTS, HASH_SLOTS, MAX_SLOTS, chain_for};
 
-/// Name of the table. It differs from the IPVS datapath's, so that either can serve until the other is complete.
+/// The nftables table's name. It differs from the IPVS datapath's, so that either datapath can serve until the other is complete.
 pub const TABLE: &str = "ferrolb_nft";
 
-/// The table with all its sets, maps, chains and rules, without elements.
+/// The nftables datapath's table with all its sets, maps, chains and rules, without elements.
 pub fn table() -> Table {
     Table {
         name: TABLE,
@@ -32,7 +32,7 @@ pub fn table() -> Table {
     }
 }
 
-/// The sets of a family whose elements belong to no Service.
+/// The names of an IP family's CIDR sets, whose elements belong to no Service.
 pub fn range_sets(family: Family) -> [&'static str; 5] {
     [
         set::svccidr,

@@ -12,7 +12,7 @@ use crate::linux::nft::rule::Slot;
 
 /// The maximum number of endpoints for the smaller consistent hashing table.
 const MAX_ENDPOINTS_IN_SMALL_TABLE: usize = 32;
-/// Weights are scaled down to four slots for each endpoint, but within these bounds.
+/// The lower and upper bound on the size limit of a weighted endpoint table. Between them, the limit is four entries per endpoint.
 const WEIGHTED_SLOTS: (usize, usize) = (1024, 8192);
 
 pub(super) const WEIGHTED_ROUND_ROBIN: Scheduler = Scheduler {
@@ -29,7 +29,7 @@ pub(super) fn substitute(wanted: Scheduler) -> Scheduler {
     }
 }
 
-/// The size of the table for consistent hashing.
+/// The size of the Maglev hashing table for this many endpoints.
 pub(super) fn hash_slots(endpoints: usize) -> u32 {
     let [small, large] = HASH_SLOTS;
     if endpoints <= MAX_ENDPOINTS_IN_SMALL_TABLE {
@@ -42,7 +42,7 @@ pub(super) fn hash_slots(endpoints: usize) -> u32 {
 /// Endpoints in order, with weights above 0.
 pub(super) type Weights = BTreeMap<SocketAddr, u32>;
 
-/// The slots of a virtual server.
+/// A virtual server's endpoint selection table: a new connection picks a numbered slot, and goes to the endpoint in that slot.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Slots {
     pick: Slot,
@@ -50,7 +50,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Fills the slots for `scheduler`, which must come from [`substitute`]. Weighting uses at most about `room` slots.
+    /// Fills the endpoint table for `scheduler`, which must come from [`substitute`]. Weighting uses at most about `room` entries.
     pub(super) fn new(scheduler: Scheduler, weights: &Weights, room: usize) -> Self {
         if scheduler.hashes() && weights.len() > 1 {
             let size = hash_slots(weights.len());
@@ -89,7 +89,7 @@ impl Slots {
         self.endpoints.iter().copied().collect()
     }
 
-    /// The endpoint of each slot. A random draw needs no order, so endpoints then stay in the slots that they have.
+    /// Returns the endpoint for each map index (slot). With random selection, endpoints keep the slots that `held` reports from the kernel.
     pub(super) fn assign(&self, held: impl Fn(u32) -> Option<SocketAddr>) -> Vec<SocketAddr> {
         if !matches!(self.pick, Slot::Random(_)) {
             return self.endpoints.to_vec();
@@ -114,7 +114,7 @@ impl Slots {
     }
 }
 
-/// Each endpoint gets slots in proportion to its weight, and at least one.
+/// Builds a selection table in which each endpoint appears in proportion to its weight, and at least once.
 fn weighted(weights: &Weights, room: usize) -> Box<[SocketAddr]> {
     let sum: u64 = weights.values().copied().map(u64::from).sum();
     let exact = sum / u64::from(weights.values().copied().fold(0, gcd).max(1));
@@ -136,7 +136,7 @@ fn maglev(weights: &Weights, size: u32) -> Box<[SocketAddr]> {
     let heaviest = weights.values().copied().max().map_or(1, u64::from);
     let mut turns = Vec::from_iter(weights.iter().map(|(endpoint, weight)| {
         let [first, step] = [0, 1].map(|seed| hash::lookup3(&hash::bytes(*endpoint), seed));
-        // The size is a prime, so any step reaches every slot.
+        // The Maglev table's size is a prime, so any step reaches every slot.
         let order = (0..size).map(move |i| (first % size + i * (1 + step % (size - 1))) % size);
         (*endpoint, u64::from(*weight), order)
     }));

@@ -13,7 +13,7 @@ use Statement::{
 
 /// The chain for packets to a Service IP that were not sent to an endpoint.
 pub(crate) const VIP_OTHER: &str = "vip_other";
-/// The chain that refuses everything.
+/// The chain that rejects every packet, with a TCP reset or an ICMP error.
 pub(crate) const REFUSE: &str = "cidr_reject";
 
 /// ICMP types that may reach a Service IP: echo request, unreachable (path MTU), time exceeded, parameter problem.
@@ -25,12 +25,12 @@ const ICMPV6_TYPES: &[u8] = &[128, 1, 2, 3, 4, 135, 136];
 /// address is in.
 const NOT_FROM_FAR: Statement = InSet(&[Selector::InputInterface], set::FARIF, false);
 
-/// Whether the packet comes from a pod of this node, by its interface. POSTROUTING knows that too (`ip_output`, since Linux 5.5).
+/// Matches a packet from a local pod by its input interface, which is also available in POSTROUTING (`ip_output`, since Linux 5.5).
 const BY_INTERFACE: Statement = InSet(&[Selector::InputInterface], set::PODIF, true);
 
 /// The chain that tells frames for this node from those that only pass one of its bridges. Under br_netfilter, the hooks see both.
 const BRIDGED: &str = "bridged";
-/// `ARPHRD_ETHER`.
+/// The Ethernet interface type, `ARPHRD_ETHER`.
 pub(crate) const ETHERNET: u32 = 1;
 
 /// Which source ports masqueraded connections get.
@@ -47,7 +47,7 @@ const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// privileged port, from the range that Linux itself uses.
 const PRIVILEGED_PORTS: (u16, u16) = (600, 1023);
 
-/// The protocols that have ports, and so all that a virtual server can have.
+/// The protocols that a virtual server can use.
 pub(crate) const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
 pub(crate) fn refuse() -> [Rule; 2] {

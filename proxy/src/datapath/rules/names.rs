@@ -1,8 +1,8 @@
-//! Names of the sets, maps and chains that elements refer to.
+//! Names of the nftables sets, maps and chains that elements refer to.
 
 use ferrolb_api::Family;
 
-/// Functions that give the name for a family.
+/// Defines functions that return an nftables set or chain name for an IP family.
 macro_rules! names {
     ($($(#[$doc:meta])* $vis:vis $name:ident = $v4:literal, $v6:literal;)*) => {
         $($(#[$doc])* $vis const fn $name(family: Family) -> &'static str {
@@ -13,7 +13,7 @@ macro_rules! names {
 
 pub(crate) use names;
 
-/// Names of the sets and maps, by family.
+/// Names of the nftables sets and maps, by IP family.
 pub mod set {
     use super::Family;
 
@@ -32,21 +32,21 @@ pub mod set {
     /// For each port with affinity, the chain that remembers its clients for its timeout.
     pub const TIMEOUT: &str = "timeouts";
 
-    /// Maps a port's number and the number of an endpoint that its all-endpoints server may choose to the mark of their affinity server.
+    /// Like `usable`, for the all-endpoints fwmark server of a Local policy. Keyed by Service port ID and endpoint ID.
     pub const USABLE_INSIDE: &str = "usable_inside";
 
     names! {
         /// All Service IPs: ClusterIPs, external and load-balancer addresses.
         pub vip = "vip4", "vip6";
-        /// Node ports for TCP, whose connections are counted.
+        /// The TCP and UDP NodePorts, whose connections are counted.
         pub nodeport = "nodeport4", "nodeport6";
         /// Ranges of the ClusterIPs.
         pub svccidr = "svccidr4", "svccidr6";
-        /// Sources that count as pods of this cluster.
+        /// Source CIDRs that count as pods of this cluster.
         pub localsrc = "localsrc4", "localsrc6";
         /// The sources in `localsrc` that may be pods of this node.
         pub nodesrc = "nodesrc4", "nodesrc6";
-        /// Sources that are not masqueraded on their way to a ClusterIP.
+        /// Source CIDRs that are not masqueraded on their way to a ClusterIP.
         pub clusrc = "clusrc4", "clusrc6";
         /// Every virtual server. With IPVS, each maps to its class: the verdict for new connections.
         pub svc = "svc4", "svc6";
@@ -56,27 +56,27 @@ pub mod set {
         pub lbsrc = "lbsrc4", "lbsrc6";
         /// The source CIDRs that each virtual server's `loadBalancerSourceRanges` allow.
         pub lballow = "lballow4", "lballow6";
-        /// Masquerade class by original destination.
+        /// With IPVS, maps an original destination to its SNAT chain. With nftables, the virtual servers that masquerade all clients.
         pub masq = "masq4", "masq6";
-        /// Endpoints of this node, each paired with itself.
+        /// Local endpoint IPs, each paired with itself, to match hairpin traffic by source and destination.
         pub hairpin = "hairpin4", "hairpin6";
-        /// Pod ranges on one bridge, each paired with itself.
+        /// Pod CIDRs on a bridge without `br_netfilter`, each paired with itself, to match traffic within the bridge.
         pub l2pod = "l2pod4", "l2pod6";
-        /// The number of the port that a virtual server with affinity belongs to.
+        /// Maps a virtual server with session affinity to the ID of its Service port.
         pub sticky = "sticky4", "sticky6";
-        /// The number of every endpoint of a port with affinity.
+        /// Maps the ID of a Service port with session affinity and an endpoint to the endpoint's ID.
         pub endpoint = "endpoint4", "endpoint6";
-        /// Maps a virtual server with affinity and the number of an endpoint that it may choose to the mark of their affinity server.
+        /// Maps a virtual server and an eligible endpoint's ID to the firewall mark that pins a client to that endpoint.
         pub usable = "usable4", "usable6";
-        /// The mark of every affinity server of a real server, for debugging and for the next start. No rule reads it.
+        /// Maps each real server to its session affinity firewall mark, for debugging and for the next start. No rule reads this map.
         pub affinity_server = "twin4", "twin6";
         /// Like `affinity_server`, for the all-endpoints (fwmark) servers.
         pub affinity_server_inside = "twin_inside4", "twin_inside6";
-        /// Each virtual server with affinity, paired with its number within the port.
+        /// Each virtual server with session affinity, paired with the ID of its IP within the Service port.
         pub home = "home4", "home6";
-        /// Maps a port with affinity, one of its IPs and an endpoint to the endpoint's number combined with the IP's number.
+        /// Maps a Service port with affinity, one of its IPs and an endpoint to the mark stored for a client: endpoint ID plus IP ID.
         pub choice = "choice4", "choice6";
-        /// Every endpoint of a port with affinity, paired with its number.
+        /// Every endpoint of a Service port with session affinity, paired with the endpoint's ID.
         pub reached = "reached4", "reached6";
         /// The remembered endpoint of each client of each port with affinity. Rules fill this map.
         pub clients = "clients4", "clients6";
@@ -86,12 +86,12 @@ pub mod set {
         pub(crate) passed = "passed4", "passed6";
     }
 
-    // The names in the kernel, and the comments of its rules, say "twin". A restart adopts the sets by these names.
+    // In the kernel, affinity servers are named "twin". The set names must not change, because a restart adopts the sets by name.
     #[doc(hidden)]
     pub use crate::compat::aliases::{twin, twin_inside};
 }
 
-/// Names of the chains that count.
+/// Names of the nftables chains that count connections and session affinity failures.
 pub mod count {
     use super::Family;
 
@@ -106,13 +106,13 @@ pub mod count {
     pub const REACHED: &str = "keep_prerouting";
     /// The base chain of the IPVS datapath after the filters of INPUT, before IPVS.
     pub const PASSED: &str = "input";
-    /// The chain that counts the clients with affinity that did not fit in the map.
+    /// The chain that counts the clients with affinity that did not fit in the `clients` map.
     pub const CROWDED: &str = "learn";
     /// The chain that counts the connections with affinity that have a third-party conntrack mark.
     pub const MARKED: &str = "recall_marked";
 }
 
-/// Names of the chains that elements refer to.
+/// Names of the nftables chains that verdict maps jump to.
 pub mod class {
     use super::Family;
 
@@ -121,7 +121,7 @@ pub mod class {
     /// Endpoints on other nodes only: drop new connections.
     pub const DROP: &str = "svc_drop";
 
-    /// Masquerade this connection.
+    /// The chain that masquerades a connection.
     pub(crate) const MASQ: &str = "masq_do";
 
     /// Applies session affinity to packets for the all-endpoints (fwmark) server.
@@ -132,7 +132,7 @@ pub mod class {
         pub int_mark = "int_mark4", "int_mark6";
         /// Like [`int_mark`], but this node has no endpoint: new connections of other clients are dropped.
         pub int_only = "int_only4", "int_only6";
-        /// Masquerade everybody.
+        /// The chain that masquerades all clients.
         pub masq_all = "masq_all4", "masq_all6";
         /// Masquerade sources outside the cluster, and hairpins.
         pub masq_off = "masq_off4", "masq_off6";

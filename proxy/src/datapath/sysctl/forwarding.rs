@@ -86,7 +86,7 @@ fn change_of<'c>(name: &str, changes: &'c Changes) -> Option<&'c Change> {
     })
 }
 
-/// The value that an interface's `forwarding` would have without ferrolb. Earlier versions recorded only the switch.
+/// The value that an interface's `forwarding` would have without ferrolb. Earlier versions recorded only the global sysctl.
 fn original_forwarding<'a>(
     switch: &str,
     name: &str,
@@ -98,7 +98,7 @@ fn original_forwarding<'a>(
 }
 
 /// The `accept_ra` values that keep router advertisements working with IPv6 forwarding. The first call includes unchanged values too, so
-/// that the record distinguishes existing interfaces from later ones.
+/// that the state file distinguishes existing interfaces from later ones.
 pub(super) fn accept_ra(net: &Path, changes: &Changes) -> Vec<(Sysctl, String)> {
     let is_first = !changes.keys().any(|name| name.ends_with("/accept_ra"));
     let is_host = |old: &Sysctl| {
@@ -119,7 +119,7 @@ pub(super) fn accept_ra(net: &Path, changes: &Changes) -> Vec<(Sysctl, String)> 
 }
 
 /// The container interfaces that appeared after ferrolb turned forwarding on. Their CNI plugin found forwarding on, so nothing would
-/// re-enable it. With an earlier version's record, which names no interface, all container interfaces count.
+/// re-enable it. With an earlier version's state file, which names no interface, all container interfaces count.
 pub(super) fn users(net: &Path, switch: &str, changes: &Changes) -> Vec<String> {
     if !is_ours(net, switch, changes) {
         return Vec::new();
@@ -146,7 +146,7 @@ pub(super) fn restore(net: &Path, switch: &str, changes: &Changes) -> io::Result
                 files::update(&path, &value)?;
             }
         }
-        // While forwarding is on, routes depend on accept_ra. It comes last, because turning an interface on deletes them too.
+        // Restore `accept_ra` last, and only with forwarding off: enabling forwarding on an interface also deletes advertised routes.
         if switch == IPV6 && original == "0" {
             for now in files::read_each(net, conf(IPV6), "accept_ra") {
                 if let Some(change) = change_of(&now.name, changes) {
@@ -179,7 +179,7 @@ fn accept_redirects(net: &Path, changes: &Changes) -> Option<(PathBuf, String)> 
     let now = files::read(&path).ok()?;
     let value = match changes.get(ACCEPT_REDIRECTS) {
         Some(change) => change.original(&now).to_owned(),
-        // Earlier versions did not record this sysctl. The kernel's 1 matters only where it would overrule an interface's 0.
+        // Earlier versions did not record `all/accept_redirects`. The kernel's 1 matters only where it would overrule an interface's 0.
         None => {
             let interfaces = files::read_each(net, conf(IPV4), "accept_redirects");
             interfaces

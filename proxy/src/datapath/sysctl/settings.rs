@@ -18,7 +18,7 @@ const KERNEL_TCP_CLOSE_WAIT: u64 = 60;
 
 /// The maximum number of entries per hash bucket in a full conntrack table, as with kube-proxy.
 const MAX_ENTRIES_PER_BUCKET: u64 = 4;
-/// The kernel rounds the buckets up to whole pages. With the largest page, that is a multiple of this.
+/// The kernel rounds the conntrack hash table up to whole pages. The largest page size holds this many buckets.
 const BUCKETS_PER_PAGE: u64 = 8192;
 
 /// Conntrack settings of a KubeProxyConfiguration. `None` and zero keep the kernel's.
@@ -39,7 +39,7 @@ pub struct Conntrack {
 }
 
 impl Conntrack {
-    /// The settings of a configuration on a machine with this many cores.
+    /// The conntrack settings that `config` requests on a node with `cores` CPUs.
     pub fn of(config: &ProxyConfig, cores: u32) -> Self {
         let asked = config.conntrack;
         let max = asked.max_per_core.saturating_mul(cores).max(asked.min);
@@ -83,14 +83,14 @@ pub(super) const IPV6_FORWARDING: Setting = Setting::new(IPV6, 1, Keeps::On);
 pub(super) const REQUIRED: [Setting; 7] = [
     // Masquerading and `ct original` depend on conntrack for IPVS.
     Setting::new("ipv4/vs/conntrack", 1, Keeps::Nothing),
-    // A connection from a reused client port is scheduled again. The second bit does that in one more state.
+    // IPVS reschedules a connection from a reused client port. Values 2 and 3 do so in one more TCP state.
     Setting::new("ipv4/vs/conn_reuse_mode", 1, Keeps::AnyOf(&[2, 3])),
-    // Connections to a removed server are reset; UDP moves to another server.
+    // Connections to a removed real server are reset; UDP moves to another real server.
     Setting::new(EXPIRE_NODEST_CONN, 1, Keeps::Nothing),
-    // Affinity to a server with weight 0 ends, as kube-proxy sets it.
+    // End session affinity to a real server with weight 0, as kube-proxy does.
     Setting::new("ipv4/vs/expire_quiescent_template", 1, Keeps::Nothing),
     Setting::new(IPV4, 1, Keeps::On),
-    // Only the announcing node may answer ARP for a VIP on the dummy. Mode 3 works too, because VIPs have scope host. 4 to 7 act as 0.
+    // Only a VIP's owner may answer ARP for it, despite `kube-ipvs0`. Mode 3 works too, because VIPs have scope host. 4 to 7 act as 0.
     Setting::new("ipv4/conf/all/arp_ignore", 1, Keeps::AnyOf(&[2, 3, 8])),
     Setting::new("ipv4/conf/all/arp_announce", 2, Keeps::Nothing),
 ];
@@ -108,7 +108,7 @@ pub(super) const ACCOUNTING: [Setting; 2] = [
 /// The conntrack sysctls for a configuration. Packets still flow if they cannot be set.
 pub(super) fn optional(conntrack: &Conntrack) -> Vec<Setting> {
     let defaults = proxy_config::Conntrack::default();
-    // Nobody chose the default of the configuration, so it does not replace a value that somebody did choose.
+    // A default from the KubeProxyConfiguration must not override a timeout that the administrator set on the host.
     let unless_chosen = |asked, default, kernel| {
         if asked == default {
             (asked, Keeps::AllBut(kernel))

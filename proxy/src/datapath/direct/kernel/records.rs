@@ -1,5 +1,5 @@
-//! The sets in which the rules record this node's flows. The time for a dump grows with the square of a set's size (`nft_rhash_walk`), so
-//! no set is read whole.
+//! The nftables sets in which the DSR rules record this node's flows. The time for a dump grows with the square of a set's size
+//! (`nft_rhash_walk`), so no set is read whole.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +13,7 @@ use crate::linux::nft::rule::{Element, ElementKey, Family, Key};
 use crate::linux::{KernelError, Op};
 use crate::plan::FrontKey;
 
-/// Transactions are kept small, because changes of Services must wait for the one that runs.
+/// Keeps nftables transactions small, because Service updates must wait for the running transaction.
 const MAX_RECORDS_PER_TRANSACTION: usize = 512;
 
 /// A virtual server and its client. A client with affinity has the port 0.
@@ -49,7 +49,7 @@ pub(crate) enum Set {
 }
 
 impl Set {
-    /// The set that has the records of a virtual server.
+    /// The name of the nftables set that holds a virtual server's flow records of this kind.
     pub(crate) fn name(self, (addr, _, protocol): FrontKey) -> &'static str {
         let family = Family::of(addr);
         match (self, protocol) {
@@ -96,7 +96,7 @@ fn connection(key: &ElementKey) -> Option<Connection> {
 pub(crate) enum Change {
     Add,
     Remove,
-    /// Deletes the record and adds it again, which gives it the full timeout of its set.
+    /// Deletes the flow record and adds it again, which gives it the full timeout of its set.
     Replace,
 }
 
@@ -109,7 +109,7 @@ impl Records {
         Nft::open(table()).map(Self)
     }
 
-    /// Reads a set until it has at least `count` records, or the set ends.
+    /// Reads flow records from the nftables set `set`, stopping after at least `count` records or at the end of the set.
     pub(crate) async fn sample(
         &mut self,
         set: &str,
@@ -134,7 +134,7 @@ impl Records {
         set: Set,
         all: &Connections,
     ) -> Result<(), KernelError> {
-        // Each record is added first, because deleting one that is gone would abort the transaction.
+        // Add each flow record first, because deleting an expired element would abort the nftables transaction.
         let steps: &[fn(_, _) -> Op] = match change {
             Change::Add => &[Op::AddElement],
             Change::Remove => &[Op::AddElement, Op::DelElement],

@@ -20,7 +20,7 @@ pub(super) const SYN: u32 = 0x02;
 pub(super) const RST: u32 = 0x04;
 pub(super) const ACK: u32 = 0x10;
 
-/// A rule that ends with a verdict.
+/// Builds a rule from `statements`, followed by `verdict`.
 pub(super) fn when(comment: &'static str, statements: &[Statement], verdict: Statement) -> Rule {
     rule(comment, &[statements, &[verdict]].concat())
 }

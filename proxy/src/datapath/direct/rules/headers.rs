@@ -21,13 +21,13 @@ type Key = &'static [Selector];
 
 pub(super) const GROUP: Key = &[Priority];
 
-/// The keys that begin with a packet's group and bucket.
+/// The nftables lookup keys that begin with a packet's node group and hash bucket.
 #[derive(Clone, Copy)]
 pub(super) struct Hashed {
     pub(super) bucket: Key,
-    /// Group, bucket and this node's MAC address: finds the first node to ask.
+    /// The key of node group, hash bucket and this node's MAC address. Finds the first node to search for a flow.
     pub(super) after_destination: Key,
-    /// Group, bucket and the MAC address of the node that has returned the packet: finds the next node to ask.
+    /// The key of node group, hash bucket and the MAC address that returned the packet. Finds the next node to search for a flow.
     pub(super) after_source: Key,
 }
 
@@ -38,7 +38,7 @@ macro_rules! hashed {
     }};
 }
 
-/// The matches, keys and key types of one family. An ICMP error quotes a reply, so there the client is the destination.
+/// The nftables matches, keys and key types of one IP family. An ICMP error quotes a reply, so there the client is the destination.
 pub(crate) struct Headers {
     pub(crate) family: Family,
     pub(crate) is_family: Statement,

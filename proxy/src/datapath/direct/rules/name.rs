@@ -1,40 +1,40 @@
-//! Names of the sets, maps and chains.
+//! Names of the DSR table's nftables sets, maps and chains.
 
 use ferrolb_api::Family;
 
 use crate::datapath::rules::names::names;
 
-/// The MAC address of each interface.
+/// Maps each local interface to this node's MAC address on that LAN.
 pub const OWN: &str = "own";
 /// Maps an input interface to the output interface for steered packets: the same interface, or its bridge.
 pub const OUTPUT: &str = "out_interface";
 /// The ports of bridges, each with the MAC address of its bridge.
 pub const BRIDGED: &str = "bridged";
-/// The MAC addresses of the other members.
+/// The set of the other nodes' MAC addresses.
 pub const MEMBERS: &str = "members";
 /// Maps each TTL that is not a mark to a lower TTL, because nftables cannot subtract.
 pub const LOWER_TTL: &str = "lower_ttl";
-/// The target for a group and a bucket, unless it is this node.
+/// Maps a node group and a hash bucket to the target node's MAC address. This node's own buckets have no element.
 pub const BUCKETS: &str = "buckets";
-/// Maps a group, a bucket and the last node searched for a flow to the next node to search. The search starts at this node.
+/// Maps a node group, a hash bucket and the last node searched for a flow to the next node to search. The search starts at this node.
 pub(crate) const ASK: &str = "ask";
 /// Like [`ASK`], for a next node that gets no SYN: it cannot be reached, or must lose its clients with affinity.
 pub(crate) const ASK_FAILED: &str = "ask_failed";
 /// The MAC address for an interface and the hash of a member's name. No rule uses it: the next agent reads it when it starts.
 pub(crate) const PATHS: &str = "paths";
-/// Counts the probes that come back, by device and sender.
+/// The set that counts returned path probes, by interface and sender MAC address.
 pub(crate) const RETURNED: &str = "returned";
-/// Maps a group to its first node other than this one (steering version 1).
+/// Maps a node group to the first peer to search for a flow (steering protocol version 1).
 pub const FIRST: &str = "first_node";
-/// Maps a group to the node that follows this one (steering version 1).
+/// Maps a node group to the peer to search for a flow after this node (steering protocol version 1).
 pub const NEXT: &str = "next_node";
-/// Maps a group to one of its failed nodes (steering version 1).
+/// Maps a node group to one of its failed nodes (steering protocol version 1).
 pub const SILENT: &str = "silent_node";
-/// The groups for which this node has endpoints that accept new flows.
+/// The set of node groups for which this node has endpoints that accept new flows.
 pub const SERVING: &str = "serving";
-/// The groups with affinity.
+/// The set of node groups whose virtual servers have session affinity.
 pub const STICKY: &str = "sticky";
-/// Maps each group with affinity that this node serves to the chain that records a client.
+/// Maps each node group with session affinity that this node serves to the chain that records a client.
 pub const TIMEOUTS: &str = "timeouts";
 
 /// The chain that counts steered packets.
@@ -43,9 +43,9 @@ pub const STEERED: &str = "steered";
 pub const SECOND_CHANCE: &str = "second_chance";
 
 names! {
-    /// The addresses of the virtual servers.
+    /// The set of VIPs that use DSR.
     pub addresses = "addresses4", "addresses6";
-    /// The group for a virtual server and an interface.
+    /// Maps a virtual server and an input interface to the number of its group of target nodes.
     pub servers = "servers4", "servers6";
     /// The virtual servers at which only open connections are steered.
     pub retired = "retired4", "retired6";

@@ -9,7 +9,7 @@ use crate::linux::nft::rule::Statement::{
 };
 use crate::linux::nft::rule::{Chain, Rule};
 
-/// The TTL of a packet that visits each node in steering version 1. A SYN visits them with this TTL plus one, to remove their records.
+/// The TTL that marks a packet visiting every node (steering protocol version 1). A SYN uses this TTL plus one, to clear flow records.
 const VISIT_TTL: u32 = SECOND_CHANCE_TTL as u32;
 const IS_STICKY: Statement = InSet(GROUP, name::STICKY, true);
 const IS_OF_A_MEMBER: Statement = InSet(&[SOURCE_MAC], name::MEMBERS, true);
@@ -81,7 +81,7 @@ fn new_flow(h: &Headers) -> Chain {
             by_port,
         ),
         first_hop(h, h.by_port),
-        // Nodes learn of a change at different times. This node would masquerade the packet, or drop it with a Local policy.
+        // Nodes apply target changes at different times. A non-target would masquerade the packet, or drop it with a Local policy.
         last_hop(
             "the sender takes this node for a target",
             &[InSet(GROUP, name::SERVING, false)],

@@ -22,10 +22,11 @@ use crate::plan::{FrontKey, PortPlan, ServicePlan};
 #[doc(hidden)]
 pub use crate::compat::aliases::Loose;
 
-/// The limit on a Service's real servers for affinity. Each costs an affinity server and three elements, and no Service may take all marks.
+/// The most real servers for which a Service gets affinity across its IPs. Each costs a fwmark server and three nftables elements, and no
+/// Service may take all firewall marks.
 const MAX_AFFINITY_SERVERS_PER_SERVICE: usize = 4096;
 
-/// Why a client may reach another endpoint at each address of a Service.
+/// Why session affinity may send a client to a different endpoint at each IP of a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AffinityLimit {
     /// The Service has too many real servers.
@@ -53,13 +54,13 @@ impl fmt::Display for AffinityLimit {
 /// The virtual servers and nftables elements that implement a Service's session affinity.
 #[derive(Debug, Default)]
 pub(super) struct Affinity {
-    /// Pairs of a virtual server and one of its affinity servers.
+    /// Pairs of a virtual server and one of its affinity servers (fwmark servers with a single real server).
     pub(super) affinity_servers: Vec<(VirtualServerId, Wanted)>,
     pub(super) elements: Vec<Item>,
     pub(super) limit: Option<AffinityLimit>,
 }
 
-/// Builds the affinity servers and elements of a Service. `ports` has the virtual servers of each of its ports.
+/// Builds the fwmark servers and nftables elements for a Service's affinity. `ports` has the virtual servers of each port.
 pub(super) fn lower(
     key: &ObjectKey,
     plan: &ServicePlan,
@@ -103,7 +104,7 @@ struct AffinityBuilder<'a> {
 }
 
 impl AffinityBuilder<'_> {
-    /// Assigns a mark or number to `part` of a port, reusing the one that the kernel has under any of `keys`.
+    /// Assigns a firewall mark or ID to `part` of a Service port, reusing the one that the kernel has under any of `keys`.
     fn give(&mut self, port: &PortPlan, part: Part, keys: &[ElementKey]) -> Option<u32> {
         let holder = holder(self.key, port, part);
         self.kept.insert(holder.clone());
@@ -223,7 +224,7 @@ impl AffinityBuilder<'_> {
         numbered.collect()
     }
 
-    /// Keeps the affinity servers that take no new connections for as long as their real servers stay, even without affinity.
+    /// Keeps unused affinity (fwmark) servers while their real servers remain, even after affinity is disabled, so that connections drain.
     fn drain(&mut self, port: &PortPlan, servers: &[&Wanted]) {
         for wanted in servers {
             for addr in present(wanted) {
@@ -236,7 +237,7 @@ impl AffinityBuilder<'_> {
         }
     }
 
-    /// Adds the affinity server of a real server, and returns its mark. Without `real` it is only kept, never created.
+    /// Adds the fwmark server that pins clients to `addr`, and returns its mark. Without `real`, only keeps an existing fwmark server.
     fn affinity_server(
         &mut self,
         port: &PortPlan,
@@ -300,12 +301,12 @@ impl AffinityBuilder<'_> {
     }
 }
 
-/// The endpoints that a virtual server has or may keep.
+/// The endpoints of a virtual server, including draining ones.
 fn present(server: &Wanted) -> impl Iterator<Item = SocketAddr> {
     server.reals.keys().chain(server.stay.iter()).copied()
 }
 
-/// The element for a destination and a mark.
+/// The nftables element whose key is a destination IP, protocol and port, and a firewall mark.
 fn marked(set: &'static str, to: FrontKey, mark: u32) -> Item {
     let [addr, protocol, port] = server_key(to);
     item(set, [addr, protocol, port, Key::Number(mark)], None)

@@ -12,8 +12,8 @@ use crate::linux::ipvs::{Forwarding, RealServer, Reals, VirtualServer, VirtualSe
 use crate::linux::nft::rule::Family;
 use crate::plan::{FrontKey, Way};
 
-/// `IP_VS_SVC_F_SCHED1` of `linux/ip_vs.h`: the fallback flag for `sh` and `mh`. Without it, a client whose server has weight 0
-/// is refused.
+/// `IP_VS_SVC_F_SCHED1` of `linux/ip_vs.h`: the fallback flag for `sh` and `mh`. Without it, a client whose real server has weight 0 is
+/// refused.
 const FALLBACK: u32 = 0x0008;
 /// `IP_VS_SVC_F_SCHED2` of `linux/ip_vs.h`: `sh` and `mh` hash the client's port too.
 const BY_PORT: u32 = 0x0010;
@@ -25,7 +25,7 @@ const SOURCE_HASH: Scheduler = Scheduler {
     by_port: false,
 };
 
-/// The size of the table of `sh`, unless the kernel was built with another `CONFIG_IP_VS_SH_TAB_BITS`.
+/// The size of the `sh` scheduler's hash table, unless the kernel was built with another `CONFIG_IP_VS_SH_TAB_BITS`.
 const SH_TABLE_SLOTS: u64 = 256;
 
 /// A shared empty set for `Wanted::stay`, because almost no virtual server has draining endpoints.
@@ -37,7 +37,7 @@ pub type Servers = LiteMap<VirtualServerId, Wanted>;
 /// The desired state of one virtual server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// The virtual server.
+    /// The IPVS virtual server's ID, scheduler and persistence.
     pub server: VirtualServer,
     /// The virtual server's real servers.
     pub reals: Arc<Reals>,
@@ -68,13 +68,13 @@ impl Wanted {
                 .is_ok_and(Scheduler::ignores_weights)
     }
 
-    /// Whether a real server is kept only for its connections.
+    /// Whether the kernel's real server `held` is draining: kept with weight 0 for its existing connections.
     pub fn stays(&self, held: &RealServer) -> bool {
         held.weight == 0 && self.stay.contains(&held.addr)
     }
 }
 
-/// Identity of the server on an address, port and protocol.
+/// The ID of the IPVS virtual server on an IP, port and protocol.
 pub fn address_id((addr, port, protocol): FrontKey) -> VirtualServerId {
     VirtualServerId::Address {
         addr,
@@ -161,7 +161,7 @@ pub fn weighed(mut reals: Arc<Reals>, server: &VirtualServer) -> Arc<Reals> {
         return reals;
     }
     let sum: u64 = weights(&reals).sum();
-    // Each real server gets at least one slot.
+    // Each real server gets at least one slot in the `sh` hash table.
     let spare = if differ(&reals) {
         SH_TABLE_SLOTS.saturating_sub(reals.len() as u64)
     } else {

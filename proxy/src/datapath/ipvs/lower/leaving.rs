@@ -134,7 +134,7 @@ impl Leaving {
         history
     }
 
-    /// When the next endpoint is removed.
+    /// The earliest drain deadline of any removed endpoint.
     pub(super) fn next(&self) -> Option<Instant> {
         self.order.first().map(|(at, _)| *at)
     }

@@ -17,13 +17,13 @@ use crate::linux::ipvs::VirtualServerId;
 use crate::linux::nft::rule::{ElementKey, Family, Value};
 use crate::plan::PortPlan;
 
-/// The owner of a mark: a Service, the name (empty for an unnamed one), number and protocol of its port, and a part of that port.
+/// The owner of a firewall mark: a Service, its port's name (empty if unnamed), number and protocol, and a part of that port.
 pub type Holder = (ObjectKey, SmolStr, u16, Protocol, Part);
 
-/// The part of a Service port that a mark identifies.
+/// The part of a Service port that a firewall mark identifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// The port itself.
+    /// The Service port as a whole.
     Port,
     /// One endpoint of the port.
     Endpoint(SocketAddr),
@@ -77,7 +77,7 @@ impl Marks {
         }
     }
 
-    /// Remembers the marks in these maps of the kernel for holders that ask for one later.
+    /// Reserves the firewall marks found in these nftables maps, so that Service ports get the same marks after a restart.
     pub fn adopt(&mut self, observed: &Observed, maps: &[fn(Family) -> &'static str]) {
         self.settled();
         let names = maps.iter().flat_map(|map| Family::ALL.map(map));
@@ -94,14 +94,14 @@ impl Marks {
         }
     }
 
-    /// The mark that a holder has: its current one, else the one that the kernel has under one of its `keys`.
+    /// The firewall mark assigned to `holder`, or else an unclaimed mark that the kernel has under one of `keys`.
     pub fn of(&self, holder: &Holder, keys: &[ElementKey]) -> Option<u32> {
         let mut found = keys.iter().filter_map(|key| self.found.get(key));
         let adopted = || found.find(|mark| !self.taken.contains(mark));
         self.given.get(holder).or_else(adopted).copied()
     }
 
-    /// Assigns a holder its existing mark, or else the lowest that is free both here and in the kernel. `None` if the range is exhausted.
+    /// Assigns `holder` its existing firewall mark, or else the lowest that is unassigned and unused in the kernel. `None` if none is free.
     pub fn give(&mut self, holder: Holder, keys: &[ElementKey], held: &Observed) -> Option<u32> {
         let mark = self.of(&holder, keys).or_else(|| self.free(held))?;
         self.given.insert(holder, mark);
@@ -124,12 +124,12 @@ impl Marks {
         from.take_while(move |holder| holder.0 == *service)
     }
 
-    /// Whether a Service may have any mark.
+    /// Returns true if the Service has a firewall mark, or any marks from the kernel are still reserved for adoption.
     pub fn concern(&self, service: &ObjectKey) -> bool {
         !self.found.is_empty() || self.holders(service).next().is_some()
     }
 
-    /// Releases the marks of a Service's holders that are not in `kept`.
+    /// Releases a Service's firewall marks, except those whose owners are in `kept`.
     pub fn keep(&mut self, service: &ObjectKey, kept: &BTreeSet<Holder>) {
         let gone = self.holders(service).filter(|key| !kept.contains(key));
         let gone: Vec<Holder> = gone.cloned().collect();
@@ -141,7 +141,7 @@ impl Marks {
         }
     }
 
-    /// Whether a port that asks for a mark would get one.
+    /// Whether any firewall mark is free.
     pub fn any_free(&self, held: &Observed) -> bool {
         self.free(held).is_some()
     }
@@ -157,7 +157,7 @@ impl Marks {
             .find(|m| !self.taken.contains(m) && !self.reserved.contains(m) && !in_kernel(*m))
     }
 
-    /// Forgets the marks found in the kernel: every port that could adopt one has done so.
+    /// Releases the unclaimed firewall marks found in the kernel. Call this once every Service port has adopted its mark.
     pub fn settled(&mut self) {
         self.found.clear();
         self.reserved.clear();

@@ -40,16 +40,16 @@ use marks::Marks;
 use nft::Item;
 use service::{LoweredService, Schedulers};
 
-/// The objects that a change may have affected. A diff compares only these objects.
+/// The kernel objects that a change may have affected. A diff compares only these objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Touched {
-    /// Service IPs.
+    /// The affected Service IPs.
     pub addresses: BTreeSet<IpAddr>,
-    /// Virtual servers.
+    /// The affected IPVS virtual servers.
     pub servers: BTreeSet<VirtualServerId>,
-    /// Keys of elements, by set.
+    /// The keys of the affected nftables elements, by set name.
     pub elements: BTreeMap<&'static str, BTreeSet<ElementKey>>,
-    /// Services, and the new plans of those that were planned again.
+    /// The affected Services, each with its new plan if it has one.
     pub services: Planned,
 }
 
@@ -70,7 +70,7 @@ impl Touched {
         }
     }
 
-    /// Adds all objects of `other`.
+    /// Marks all kernel objects and Services in `other` as affected.
     pub fn extend(&mut self, mut other: Self) {
         self.addresses.append(&mut other.addresses);
         self.servers.append(&mut other.servers);
@@ -83,7 +83,7 @@ impl Touched {
         }
     }
 
-    /// Adds the object that an operation changes.
+    /// Marks the kernel object that `op` changes as affected.
     pub fn object_of(&mut self, op: &Op) {
         match op {
             Op::AddAddress(addr) | Op::DelAddress(addr) => _ = self.addresses.insert(*addr),
@@ -97,7 +97,7 @@ impl Touched {
         }
     }
 
-    /// Whether the object that an operation changes is included.
+    /// Whether the kernel object that `op` changes is marked as affected.
     pub fn has_object_of(&self, op: &Op) -> bool {
         match op {
             Op::AddAddress(addr) | Op::DelAddress(addr) => self.addresses.contains(addr),
@@ -112,7 +112,7 @@ impl Touched {
         }
     }
 
-    /// Adds one element.
+    /// Marks one nftables element as affected.
     pub fn element(&mut self, set: &'static str, element: &Element) {
         let keys = self.elements.entry(set).or_default();
         if !keys.contains(&element.key) {
@@ -125,14 +125,14 @@ impl Touched {
 #[derive(Debug, Clone)]
 pub struct Lowered {
     services: BTreeMap<ObjectKey, LoweredService>,
-    /// The Services on each address.
+    /// The Services that use each Service IP.
     users: BTreeMap<IpAddr, SmallSet<ObjectKey>>,
     /// Reference counts of the shared and global elements. A virtual server's own elements are stored with its Service.
     shared: BTreeMap<&'static str, BTreeMap<Element, usize>>,
     owners: BTreeMap<VirtualServerId, ObjectKey>,
     globals: BTreeSet<Item>,
     marks: Marks,
-    /// Services that lack a mark.
+    /// The Services that are waiting for a free firewall mark for `externalTrafficPolicy: Local`.
     unmarked: BTreeSet<ObjectKey>,
     /// The allocator of affinity marks. The next field has the Services that are waiting for such a mark.
     sticky: Marks,
@@ -203,12 +203,12 @@ impl Lowered {
         })
     }
 
-    /// The schedulers that the kernel lacks.
+    /// The IPVS schedulers that are missing from the kernel.
     pub fn lacking(&self) -> &BTreeSet<&'static str> {
         &self.lacking
     }
 
-    /// Remembers the marks that the previous agent assigned. Call it before the first [`Lowered::update`].
+    /// Remembers the firewall marks that the previous agent assigned. Call it before the first [`Lowered::update`].
     pub fn adopt(&mut self, held: &Observed) {
         self.marks.adopt(held, &[set::mark]);
         self.sticky.adopt(
@@ -222,7 +222,7 @@ impl Lowered {
         );
     }
 
-    /// Frees the previous agent's unclaimed marks. Call this once every Service has been lowered.
+    /// Frees the previous agent's unclaimed firewall marks. Call this once every Service has been lowered.
     pub fn adopted(&mut self) {
         self.marks.settled();
         self.sticky.settled();
@@ -240,12 +240,12 @@ impl Lowered {
         self.leaving.next()
     }
 
-    /// The Services with an endpoint whose drain deadline has passed. Lower them again.
+    /// The Services with an endpoint whose drain deadline has passed. The caller must recompute their desired state.
     pub fn left(&self, now: Instant) -> BTreeSet<ObjectKey> {
         self.leaving.due(now)
     }
 
-    /// The Services that lack a mark, if one is free again. Lower them again.
+    /// The Services that are waiting for a firewall mark, if one is now free. The caller must recompute their desired state.
     pub fn unmarked(&self, held: &Observed) -> impl Iterator<Item = ObjectKey> + '_ {
         let waiting = [
             (&self.unmarked, &self.marks),
@@ -256,7 +256,8 @@ impl Lowered {
         lucky.into_iter().flatten().flatten().cloned()
     }
 
-    /// Lowers an update, and the Services that reached a drain deadline or can get a mark now. `plan` looks up their plans.
+    /// Recomputes the desired state of the Services that are in `update`, reached a drain deadline or can now get a firewall mark. `plan`
+    /// looks up their plans. Returns the affected kernel objects.
     pub fn take_in(
         &mut self,
         update: Update,
@@ -276,7 +277,7 @@ impl Lowered {
         touched
     }
 
-    /// Lowers the `planned` Services, and adds the affected objects to `touched`.
+    /// Recomputes the desired state of the `planned` Services, and adds the affected kernel objects to `touched`.
     pub fn update(
         &mut self,
         planned: Planned,
@@ -310,7 +311,7 @@ impl Lowered {
             };
             outputs.push((key, output));
         }
-        // All old outputs are removed before a new one is added, because a virtual server may move from one Service to another.
+        // Remove all old Service states before adding new ones, because a virtual server may move from one Service to another.
         for key in planned.keys() {
             if let Some(old) = self.services.remove(key) {
                 touched.service(&old);
@@ -361,17 +362,17 @@ impl Lowered {
         self.services.iter()
     }
 
-    /// Whether an address should be local on this node.
+    /// Whether a Service IP should be local on this node.
     pub fn has_address(&self, addr: IpAddr) -> bool {
         self.users.contains_key(&addr)
     }
 
-    /// The Services on an address.
+    /// The Services that use the IP `addr`.
     pub fn users(&self, addr: IpAddr) -> impl Iterator<Item = &ObjectKey> {
         self.users.get(&addr).into_iter().flatten()
     }
 
-    /// A virtual server and its real servers.
+    /// The desired state of the virtual server `id`, including its real servers.
     pub fn server(&self, id: &VirtualServerId) -> Option<&Wanted> {
         self.services.get(self.owners.get(id)?)?.servers().get(id)
     }
@@ -381,13 +382,13 @@ impl Lowered {
         self.owners.get(id)
     }
 
-    /// The virtual server that an affinity server belongs to. Any other `id` is returned unchanged.
+    /// The virtual server that a session affinity fwmark server belongs to. Any other `id` is returned unchanged.
     pub fn original(&self, id: VirtualServerId) -> VirtualServerId {
         let service = self.owner(&id).and_then(|key| self.service(key));
         service.and_then(|s| s.original(&id)).unwrap_or(id)
     }
 
-    /// For each virtual server, its Service.
+    /// The Service of each virtual server. A Service appears once per virtual server.
     pub fn owners(&self) -> impl Iterator<Item = &ObjectKey> {
         self.owners.values()
     }
@@ -488,7 +489,7 @@ impl AsRef<Self> for Lowered {
     }
 }
 
-/// The elements that do not belong to one virtual server.
+/// Filters `items` to the nftables elements whose key is not a virtual server's.
 fn shared<'a>(items: impl IntoIterator<Item = &'a Item>) -> impl Iterator<Item = &'a Item> {
     let all = items.into_iter();
     all.filter(|(_, element)| element.key.server().is_none())

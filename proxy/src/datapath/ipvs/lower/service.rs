@@ -32,7 +32,7 @@ pub use crate::compat::aliases::Lack;
 /// Everything that one Service needs in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoweredService {
-    // These two are public only for callers of earlier versions. Use the methods.
+    // `addresses` and `servers` are public only for callers of earlier versions. Use the methods.
     #[doc(hidden)]
     pub addresses: Box<[IpAddr]>,
     #[doc(hidden)]
@@ -47,11 +47,11 @@ pub struct LoweredService {
     lacks: Option<MissingScheduler>,
     /// Why session affinity does not hold across the Service's IPs.
     affinity_limit: Option<AffinityLimit>,
-    /// The virtual server that each affinity server belongs to.
+    /// The virtual server that each session affinity fwmark server belongs to.
     originals: BTreeMap<VirtualServerId, VirtualServerId>,
 }
 
-/// A scheduler that the kernel lacks.
+/// A requested IPVS scheduler that is missing from the kernel, and its substitute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MissingScheduler {
     /// The requested scheduler.
@@ -72,12 +72,12 @@ impl fmt::Display for MissingScheduler {
 }
 
 impl LoweredService {
-    /// Addresses that must be local on this node, in order. Each is also an element of the set `vip`.
+    /// The Service IPs that must be local on this node, sorted. Each is also an element of the nftables set `vip`.
     pub fn addresses(&self) -> &[IpAddr] {
         &self.addresses
     }
 
-    /// Virtual servers with their real servers.
+    /// The Service's IPVS virtual servers, with their real servers.
     pub fn servers(&self) -> &Servers {
         &self.servers
     }
@@ -107,7 +107,7 @@ impl LoweredService {
         self.affinity_limit
     }
 
-    /// The virtual server that an affinity server belongs to.
+    /// The virtual server that a session affinity fwmark server belongs to.
     pub fn original(&self, affinity_server: &VirtualServerId) -> Option<VirtualServerId> {
         self.originals.get(affinity_server).copied()
     }
@@ -129,7 +129,7 @@ impl LoweredService {
         ids.iter().filter_map(|id| self.servers.get(id)).collect()
     }
 
-    /// Adds the affinity servers and elements. The Service's other virtual servers must be complete, including draining endpoints.
+    /// Adds the fwmark servers and elements for session affinity. Call this once the other virtual servers include draining endpoints.
     pub(super) fn add_affinity(
         &mut self,
         key: &ObjectKey,
@@ -164,7 +164,7 @@ impl LoweredService {
         self.addresses.iter().copied().map(nft::vip)
     }
 
-    /// The element of a set or map under a key.
+    /// The Service's element under `key` in the nftables set or map `set`.
     pub fn element(&self, set: &str, key: &ElementKey) -> Option<&Element> {
         let at = self
             .elements
@@ -223,7 +223,7 @@ pub(super) struct Schedulers<'a> {
     pub(super) lacking: &'a BTreeSet<&'static str>,
 }
 
-/// Lowers the plan of one Service. `held` is the kernel's state, so that no mark is used twice.
+/// Translates a Service's plan into IPVS and nftables objects. `held` is the kernel's state, so that no firewall mark is used twice.
 pub(super) fn lower(
     key: &ObjectKey,
     plan: &ServicePlan,
@@ -381,7 +381,7 @@ impl ServiceBuilder<'_> {
         if served.bind {
             self.addresses.push(key.0);
         } else if key.2 != Protocol::Sctp && NODE_PORTS.contains(&key.1) {
-            // The firewall rule that ferrolb suggests opens only the ports in this set.
+            // The firewall rule that ferrolb suggests opens only the ports in the `nodeport` set.
             elements.push(nft::node_port(key));
         }
     }
@@ -400,7 +400,7 @@ fn real_servers(
         let (role, addr) = (backend.role(policy), targets.numbers.resolve(backend.addr));
         let mut real = ipvs::real(addr, role.weight?, backend.way);
         if !may_idle && backend.left_out && backend.keeps_flows && backend.ready {
-            // This scheduler could avoid a Suspect endpoint only by ending its connections.
+            // The `dh` scheduler could avoid a Suspect endpoint only by ending its connections.
             real.weight = 1;
         } else if role.is_affinity_only() {
             // Weight 0 would end the affinities (`ip_vs_check_template`). A connection limit stops only the scheduler.

@@ -28,13 +28,13 @@ use crate::linux::nft::rule::{
 use crate::linux::nft::timeouts::TIMEOUTS;
 pub use crate::linux::nft::timeouts::remember;
 
-/// The marks of affinity servers, and the numbers of ports and endpoints.
+/// The range for session affinity's firewall marks, and for its Service port and endpoint IDs.
 pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
 /// The mask of the bits that all values in `MARKS` share.
 const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
 /// The mark bits, above the endpoint's number, that identify a client's home: the Service IP that it first used. 0 means no home.
 pub const HOME: u32 = 0xff00_0000;
-/// Whether the packet has been through [`RECALL`] or [`RECALL_INSIDE`].
+/// Matches a packet that has passed the affinity lookup in [`RECALL`] or [`RECALL_INSIDE`].
 const RECALLED: Statement = Masked(Priority, PREFIX, MARKS.start);
 /// Matches a connection without a third-party conntrack mark.
 const UNMARKED: Statement = Is(CtMark, 0);
@@ -60,7 +60,7 @@ struct Keys {
     sticky: Lookup,
     endpoint: Lookup,
     choice: Lookup,
-    /// The destination and the mark.
+    /// The key of destination IP, protocol, port and packet mark.
     marked: Lookup,
     client: Lookup,
     affinity_server: &'static [Field],
@@ -105,7 +105,7 @@ macro_rules! keys {
                 &[Daddr($f), L4Proto, Dport, Mark],
                 &[Field::Addr($f), Field::Proto, Field::Port, Field::Mark],
             ),
-            // In the other order, nft 1.0.6 aborts when it loads its own listing of the rules for IPv6 (`netlink_gen_map_stmt`).
+            // With the key fields swapped, nft 1.0.6 aborts when it loads its own listing of the rules for IPv6 (`netlink_gen_map_stmt`).
             client: (&[Priority, Saddr($f)], &[Field::Class, Field::Addr($f)]),
             affinity_server: &[Field::Addr($f), Field::Proto, Field::Port, Field::Addr($f), Field::Port],
             affinity_server_inside: &[Field::Mark, Field::Addr($f), Field::Port],
@@ -241,7 +241,7 @@ fn recall() -> [Chain; 5] {
     ]
 }
 
-/// Like `recall`, for the all-endpoints server of a Local policy. That server has no persistence templates, so it is no client's home.
+/// Like `recall`, for the all-endpoints fwmark server of a Local policy. IPVS persistence is off there, so the rules pin every client.
 fn recall_inside() -> [Chain; 3] {
     let recall = [
         both("not marked by others", |k| {

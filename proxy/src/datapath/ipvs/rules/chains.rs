@@ -1,7 +1,8 @@
-//! The chains of the table and their rules: the classes of a virtual server, the chains that look the class up, and their hooks.
+//! The chains of the IPVS datapath's nftables table: the classes (verdict chains) of a virtual server, the chains that look the class up,
+//! and their hooks.
 //!
-//! The priorities follow from the position of IPVS (Linux 6.1, `ip_vs_core.c`): LOCAL_IN at 98 and 99, LOCAL_OUT at -99 and -98.
-//! A request that IPVS forwards passes LOCAL_OUT again with the endpoint as its destination, and never passes FORWARD.
+//! The priorities follow from the position of IPVS (Linux 6.1, `ip_vs_core.c`): LOCAL_IN at 98 and 99, LOCAL_OUT at -99 and -98. A request
+//! that IPVS forwards passes LOCAL_OUT again with the endpoint as its destination, and never passes FORWARD.
 
 use ferrolb_api::view::Protocol;
 
@@ -18,11 +19,11 @@ use crate::linux::nft::rule::{Chain, HookPoint, Rule, Selector, Statement, ct};
 use crate::losses::attempts;
 use Statement::{DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
 
-/// The chains that count a first packet if it is for a Service: when it arrives, and when no third-party filter can drop it any more.
+/// The chains that count new connections to Services: on arrival, and after all third-party packet filters.
 const REACHED: &str = "reached";
 const PASSED: &str = "passed";
 
-/// Counts a connection as passed before this table refuses it, so that it is not reported as lost.
+/// Counts a connection as having passed the host firewall before ferrolb refuses it, so that it is not reported as lost.
 fn count_refusal() -> Rule {
     rule("count it", &[NEW, FIRST_PACKET, jump(PASSED)])
 }
@@ -54,7 +55,7 @@ pub(super) fn counting() -> Vec<Chain> {
     all
 }
 
-/// The class chains that both IP families share: reject and drop.
+/// The verdict chains that both IP families share: reject and drop.
 pub(super) fn shared_classes() -> Vec<Chain> {
     let [tcp, rest] = refuse();
     let live = rule(
@@ -74,7 +75,7 @@ pub(super) fn shared_classes() -> Vec<Chain> {
     ]
 }
 
-/// One family's class chains for a Local policy: the ordinary virtual server has the local endpoints, and the fwmark server has all.
+/// One IP family's verdict chains for a Local policy: the ordinary virtual server has the local endpoints, and the fwmark server has all.
 pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
     let own = insiders(w, go(class::set_mark(f)));
@@ -91,7 +92,7 @@ pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     ]
 }
 
-/// The two chains that decide by a packet's destination.
+/// The chains that dispatch on a packet's destination: `service` before IPVS, and `leftover` for packets that IPVS did not take.
 pub(super) fn dispatch() -> Vec<Chain> {
     let ranges = |w: &FamilySelectors| {
         let f = w.family;
@@ -153,7 +154,7 @@ pub(super) fn dispatch() -> Vec<Chain> {
 
 pub(super) fn base_chains() -> Vec<Chain> {
     let call = |comment, chain| vec![rule(comment, &[jump(chain)])];
-    // ClusterIPs have no element. The kernel checks all elements that lead to a chain whenever one is added (`nft_table_validate`).
+    // ClusterIPs have no `masq` element: adding a verdict element makes the kernel validate all of them (`nft_table_validate`).
     let usual = SELECTORS.iter().map(|w| {
         let vip = InSet(w.original_daddr, set::vip(w.family), true);
         rule(
@@ -173,7 +174,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
         })
     });
     let masquerade = Vec::from_iter([count(PASSED)].into_iter().chain(by_class).chain(usual));
-    // If kube-proxy took a node port while this table masquerades, its mark would stay on the packet, and on its tunnel packet.
+    // If kube-proxy handled a NodePort while ferrolb masquerades, kube-proxy's mark would stay on the packet and its tunnel packet.
     let keep = SELECTORS.iter().flat_map(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
         let node_port = InSet(w.service, set::nodeport(w.family), true);
@@ -188,7 +189,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
             ),
         ]
     });
-    // IPVS has put the endpoint into the packet by now. If that is a Service IP, "leftover" refuses it.
+    // IPVS has rewritten the destination to the endpoint by now. The `leftover` chain refuses an endpoint that is a Service IP.
     let delivered = SELECTORS.iter().map(|w| {
         let no_vip = InSet(w.daddr, set::vip(w.family), false);
         rule(
@@ -196,8 +197,8 @@ pub(super) fn base_chains() -> Vec<Chain> {
             &[no_vip, jump(PASSED)],
         )
     });
-    // Every class accepts the packets of established connections, which are most. IPVS also takes packets that conntrack calls
-    // invalid, or was told not to track.
+    // Skip established connections, which every verdict chain accepts. Invalid and untracked packets are checked, because IPVS also
+    // forwards them.
     let before = rule("before IPVS", &[UNESTABLISHED, jump("service")]);
     let after = "after IPVS";
     let handed_back = rule(

@@ -1,8 +1,8 @@
-//! Gives a packet the mark of the server with all endpoints while it passes IPVS, and its own mark back afterwards.
+//! Gives a packet the mark of the all-endpoints fwmark server while it passes IPVS, and its own mark back afterwards.
 //!
-//! IPVS compares the whole mark (`ip_vs_service_find`), and CNI plugins keep their own bits there across IPVS: Calico reads in
-//! OUTPUT which endpoint it saw in INPUT. So the packet's own mark waits in its priority. That needs no connection, whose mark may be
-//! somebody else's. `nft` cannot load a rule that assigns one to the other, because their types differ, so there is a rule for each bit.
+//! IPVS compares the whole mark (`ip_vs_service_find`), and CNI plugins keep their own bits there across IPVS: Calico reads in OUTPUT which
+//! endpoint it saw in INPUT. So the packet's own mark waits in its priority. That needs no connection, whose mark may be somebody else's.
+//! `nft` cannot load a rule that assigns one to the other, because their types differ, so there is a rule for each bit.
 
 use crate::datapath::rules::{FamilySelectors, SELECTORS, class, set};
 use crate::linux::nft::build::{ACCEPT, FIRST_PACKET, jump, regular, rule};

@@ -1,4 +1,4 @@
-//! Runs the rules of the table on one packet.
+//! Simulates the nftables rules for one packet.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -239,7 +239,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// The value of the element with a key, if there is such an element.
+    /// Looks up `key` in an nftables set or map. Returns `None` if absent, and `Some(None)` for an element without a value.
     fn lookup(&self, set: &'static str, key: &[Key]) -> Option<Option<Value>> {
         let Some(elements) = self.held.elements.get(set) else {
             return Some(Some(self.learned.get(&(set, key.to_vec()))?.0));
@@ -262,7 +262,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Reads a selector. `None` if it is not modelled: simulated clients use no privileged ports, and send only requests.
+/// Reads a packet field. `None` if it is not modelled: simulated clients use no privileged ports, and send only requests.
 fn load(view: &View, selector: Selector) -> Option<u32> {
     Some(match selector {
         Selector::Mark => view.mark,
@@ -276,7 +276,7 @@ fn load(view: &View, selector: Selector) -> Option<u32> {
     })
 }
 
-/// Writes a selector. Returns whether the rule continues.
+/// Writes a packet's mark, conntrack mark or priority. Returns false, which ends the rule, for another selector or no `value`.
 fn store(view: &mut View, selector: Selector, value: Option<u32>) -> bool {
     let place = match selector {
         Selector::Mark => &mut view.mark,
@@ -295,7 +295,7 @@ fn icmp(view: &View, family: Family, types: &[u8]) -> bool {
     matches!(view.payload, Payload::Icmp(kind) if Family::of(view.dst) == family && types.contains(&kind))
 }
 
-/// The key that selectors read. `None` if the packet has no such field (another family, no transport protocol with ports).
+/// The lookup key that `selectors` form. `None` if the packet has no such field (another family, no transport protocol with ports).
 fn key(selectors: &[Selector], view: &View) -> Option<Vec<Key>> {
     let address = |addr: IpAddr, family| (Family::of(addr) == family).then_some(Key::Addr(addr));
     selectors

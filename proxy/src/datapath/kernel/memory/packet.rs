@@ -13,7 +13,7 @@ use crate::datapath::kernel::Observed;
 use crate::linux::ipvs::VirtualServerId;
 use crate::linux::nft::rule::{Family, HookPoint, Table};
 
-/// Where a packet enters.
+/// Where a simulated packet enters the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum From {
     /// From the network or from a pod of this node, so it arrives at an interface.
@@ -51,17 +51,17 @@ pub enum Source {
 pub enum Outcome {
     /// An endpoint received the packet.
     Delivered(SocketAddr, Source),
-    /// TCP reset by our rules.
+    /// ferrolb's rules rejected the packet with a TCP reset.
     Reset,
-    /// ICMP port unreachable by our rules.
+    /// ferrolb's rules rejected the packet with ICMP port unreachable.
     Unreachable,
-    /// Nothing came back.
+    /// The packet was dropped without a reply.
     Dropped,
     /// IPVS had no real server for the packet and sent its own ICMP error.
     RefusedByIpvs,
     /// The flow's real server is gone: reset.
     Expired,
-    /// A socket of the host, or its ICMP, answers.
+    /// The packet reached the host's own network stack.
     Host,
     /// Forwarded to another host.
     Forwarded,
@@ -76,11 +76,11 @@ struct Flow {
     source: Source,
 }
 
-/// Connections, affinity and round-robin positions.
+/// The simulated IPVS connections, session affinity and round-robin positions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Flows {
     flows: BTreeMap<FlowKey, Flow>,
-    /// The templates of persistent servers, with the second in which they expire.
+    /// The IPVS persistence templates: each client's endpoint, and the expiry time in seconds.
     sticky: BTreeMap<(VirtualServerId, IpAddr), (SocketAddr, u32)>,
     learned: Learned,
     turn: BTreeMap<VirtualServerId, usize>,

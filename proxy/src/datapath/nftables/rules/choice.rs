@@ -22,13 +22,14 @@ use crate::linux::nft::rule::Statement::{
 use crate::linux::nft::rule::{Chain, Family, Rule, Slot};
 use crate::linux::nft::timeouts::TIMEOUTS;
 
-/// The number of slots that the default chain draws from. A virtual server with more slots needs another chain.
+/// The number of endpoint map entries (slots) that the default chain picks from. A virtual server with more needs another chain.
 pub const DEFAULT_SLOTS: u32 = 4;
-/// The maximum number of endpoint slots per virtual server.
+/// The maximum number of endpoint map entries (slots) per virtual server.
 pub const MAX_SLOTS: u32 = 32_768;
-/// The sizes of a table for consistent hashing. They are primes.
+/// The two sizes of a Maglev consistent hashing table. Both are primes.
 pub const HASH_SLOTS: [u32; 2] = [251, 4093];
-/// Random draws before falling back to the lower half of the slots. Over half are filled, so under one connection in 64 misses every draw.
+/// Random draws before falling back to the lower half of the endpoint slots. Over half are filled, so under one connection in 64 misses
+/// every draw.
 const MAX_DRAWS: usize = 6;
 
 static NAMES: LazyLock<BTreeMap<(View, Family, Slot), String>> = LazyLock::new(|| {
@@ -47,7 +48,7 @@ static NAMES: LazyLock<BTreeMap<(View, Family, Slot), String>> = LazyLock::new(|
     names
 });
 
-/// The chain that picks a slot by the method in `slot`, or `None` if the default chain does so.
+/// The chain that picks an endpoint by the method in `slot`, or `None` if the default chain uses that method.
 pub fn chain_for(view: View, family: Family, slot: Slot) -> Option<&'static str> {
     NAMES.get(&(view, family, slot)).map(String::as_str)
 }

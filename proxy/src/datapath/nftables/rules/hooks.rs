@@ -57,7 +57,7 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
             .chain(attempts::chains(w, Vec::new()))
             .chain([untranslated(w)])
     };
-    // Pods on a LAN's bridge may send to a ClusterIP through another gateway, and nobody else would serve that.
+    // Pods on a LAN's bridge may send to a ClusterIP through another gateway, and no other node would serve those packets.
     let passing = by_family(|w, f| {
         one(
             "its owner serves it",

@@ -1,4 +1,4 @@
-//! Names of the sets, maps and chains that only this table has.
+//! Names of the sets, maps and chains that only the nftables datapath's table has.
 
 use ferrolb_api::Family;
 
@@ -8,13 +8,14 @@ pub use crate::datapath::rules::count::{passed, reached};
 use crate::datapath::rules::names::names;
 
 names! {
-    /// Virtual servers that need more than a default slot draw and masquerading. All other virtual servers skip the extra lookups.
+    /// Virtual servers that need more than the default random endpoint choice and masquerading. All other virtual servers skip the extra
+    /// lookups.
     pub special = "special4", "special6";
     /// Virtual servers without endpoints.
     pub reject = "reject4", "reject6";
     /// Virtual servers whose traffic policy allows none of their endpoints.
     pub drop = "drop4", "drop6";
-    /// Virtual servers at which this node and its pods have their own [`View`].
+    /// Virtual servers at which this node and its pods reach all endpoints despite a Local policy (see [`View`]).
     pub local = "local4", "local6";
     /// Maps each virtual server with affinity to the chain that remembers a client for its timeout.
     pub timeouts = "timeouts4", "timeouts6";
@@ -41,7 +42,7 @@ pub enum View {
     Inside,
 }
 
-/// Methods that give the name for a view and a family.
+/// Defines methods that return an nftables map or chain name for a `View` and an IP family.
 macro_rules! by_view {
     ($($(#[$doc:meta])* $vis:vis $name:ident;)*) => {
         $($(#[$doc])* $vis const fn $name(self, family: Family) -> &'static str {
@@ -56,13 +57,13 @@ macro_rules! by_view {
 }
 
 impl View {
-    /// Both views.
+    /// Both endpoint views: by traffic policy, and all endpoints.
     pub const ALL: [Self; 2] = [Self::Policy, Self::Inside];
 
     by_view! {
-        /// The endpoint for a virtual server and a slot.
+        /// Maps a virtual server and a slot number (random or hashed) to an endpoint.
         pub slots;
-        /// Maps a virtual server to the chain that picks its slot, unless it uses the default chain.
+        /// Maps a virtual server to the chain that picks its endpoint, unless it uses the default chain.
         pub pick;
         /// Maps a virtual server with affinity and a client's remembered endpoint hash to the endpoint.
         pub usable;
