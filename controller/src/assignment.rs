@@ -26,11 +26,11 @@ pub struct Assignment {
     /// The pool that `addresses` come from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<SmolStr>,
-    /// Fingerprint of the sharing terms under which `addresses` were assigned ([`crate::pool::sharing::Terms::fingerprint`]); 0 if there
-    /// are no addresses. If two Services clash on a shared address, the one whose terms have changed since has to move.
+    /// A hash of the Service's sharing key and ports when its VIPs were assigned ([`crate::pool::sharing::Terms::fingerprint`]); 0 without
+    /// VIPs. If two Services clash on a shared VIP, the one whose hash has changed must move.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub terms: u64,
-    /// See [`Service::arrival`].
+    /// The Service's position in the arrival order, which decides external IP and node port conflicts. See [`Service::arrival`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arrival: Option<NonZeroU32>,
     /// The node ports that differ from the Service's manifest. They are stored and sent in a separate row of the assignment table.
@@ -80,7 +80,7 @@ fn is_zero(n: &u64) -> bool {
 /// Assignments by Service, in a persistent map: clones are cheap, and share all unchanged parts.
 pub type Assignments = OrdMap<ObjectKey, Arc<Assignment>>;
 
-/// The Services whose assignment differs between the tables, sorted. Subtrees that the tables share are skipped.
+/// The Services whose assignment differs between `old` and `new`, sorted. Subtrees that both maps share are skipped.
 pub fn moved(old: &Assignments, new: &Assignments) -> Vec<ObjectKey> {
     let differences = old.diff(new).map(|item| match item {
         DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,

@@ -9,7 +9,7 @@ use crate::assignment::Assignments;
 use crate::outcome::Desired;
 use crate::state::{Dirty, State};
 
-/// The full pass: decides every Service, starting from the existing assignments.
+/// Computes the IP assignments of all Services, starting from `existing`.
 pub fn desired(state: &State, existing: &Assignments) -> Desired {
     let mut allocator = Allocator::new(existing.clone());
     allocator.decide(state, &Dirty::everything());

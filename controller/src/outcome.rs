@@ -50,7 +50,7 @@ impl Outcome {
         )
     }
 
-    /// The outcome as a problem of the Service.
+    /// Converts a failed allocation into a problem report for `service`. `None` if nothing failed.
     pub fn problem(&self, service: &ObjectKey) -> Option<Problem> {
         self.is_problem().then(|| {
             let parts = self.message.split_at_checked(self.cause);
@@ -68,12 +68,12 @@ impl Outcome {
     }
 }
 
-/// The result of a full pass.
+/// The result of allocating IPs for all Services.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Desired {
-    /// The assignments of all Services.
+    /// The VIPs, ClusterIPs and node ports assigned to each Service.
     pub assignments: Assignments,
-    /// The outcome for every Service.
+    /// The allocation result of each Service, with its reason.
     pub outcomes: BTreeMap<ObjectKey, Outcome>,
     /// Problems with pools and Services.
     pub problems: Vec<Problem>,

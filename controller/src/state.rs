@@ -46,11 +46,11 @@ pub struct Settings {
 /// The Services that the next allocation pass must visit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Dirty {
-    /// Whether a full pass is needed, for example after a pool change.
+    /// Whether every Service must be revisited, for example after a pool change.
     pub all: bool,
     /// The individual Services that changed.
     pub services: BTreeSet<ObjectKey>,
-    /// Whether to retry the Services that wait for any free IP, because a conflicting owner has released one.
+    /// Whether to retry the Services that wait for any free IP, because a pod, host or other user has released one.
     pub waiting: bool,
 }
 
@@ -63,13 +63,13 @@ impl Dirty {
         }
     }
 
-    /// Whether there is nothing to decide.
+    /// Whether no Service needs an allocation pass.
     pub fn is_empty(&self) -> bool {
         !self.all && !self.waiting && self.services.is_empty()
     }
 }
 
-/// Services, pools and settings.
+/// The allocator's inputs: Services, pools and settings.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     settings: Settings,
@@ -85,11 +85,11 @@ pub struct State {
     /// Pods, which only a manifest directory supplies. In a cluster, the Nodes' pod CIDRs cover the pods that no Service selects.
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     namespaces: Namespaces,
-    /// Owners of addresses outside this load balancer. ClusterIPs are missing, because the allocator decides on them.
+    /// The IPs that nodes, pods, LAN hosts and other load balancers use. Excludes ClusterIPs, which the allocator tracks.
     ownership: Ownership,
-    /// Problems of refused pools, then warnings about the others.
+    /// The errors of rejected pools, followed by configuration warnings.
     problems: Vec<Problem>,
-    /// How many pools are refused.
+    /// The number of leading entries in `problems` that are errors of rejected pools.
     refused: usize,
     unreadable: Unreadable,
     /// VIPs that a Service keeps even though a LAN host was found using them.
@@ -98,9 +98,9 @@ pub struct State {
     /// Services whose deletion was observed, tracked while other absent Services keep their assignments (`keep_absent`, or an unreadable
     /// file).
     removed: BTreeSet<ObjectKey>,
-    /// Services that are missing from this node's manifests, but that a majority of members may still have.
+    /// Services that are missing from this node's manifests, but that a majority of agents may still have.
     elsewhere: BTreeSet<ObjectKey>,
-    /// Whether a majority of members may have different pools from this node.
+    /// Whether a majority of agents may have different pools from this node.
     are_pools_disputed: bool,
     dirty: Dirty,
 }
@@ -128,7 +128,7 @@ impl State {
         );
     }
 
-    /// Applies one change. Kinds that are not relevant here are ignored.
+    /// Applies one object change. Ignores kinds that the allocator does not use.
     pub fn apply(&mut self, change: &Change) {
         self.apply_all([change]);
     }
@@ -148,7 +148,7 @@ impl State {
         }
     }
 
-    /// Records a change; returns whether it affected the pools, or owners of addresses that may be in them.
+    /// Records an object change. Returns true if the active pools and their warnings must be recomputed.
     fn note(&mut self, change: &Change) -> bool {
         match change {
             Change::Upsert(Object::Service(service)) => {
@@ -243,8 +243,8 @@ impl State {
         false
     }
 
-    /// Records a Service's `externalIPs` and any VIPs from another load balancer, and requests a full pass if a changed ClusterIP is in a
-    /// pool. Returns whether the other load balancer's VIPs overlap a pool.
+    /// Records a Service's `externalIPs` and any VIPs from another load balancer, and marks all Services as dirty if a changed ClusterIP is
+    /// in a pool. Returns whether the other load balancer's VIPs overlap a pool.
     fn owns(&mut self, key: &ObjectKey, old: Option<&Service>, new: Option<&Service>) -> bool {
         let class = self.settings.class.as_deref();
         let places = self.ownership.set_foreign(key, old, new, class);
@@ -255,10 +255,10 @@ impl State {
             service.map_or(&[], |s| &s.cluster_ips)
         }
         let in_pool = |ip: &IpAddr| self.pools.containing(*ip).is_some();
-        // The Service may now list fewer external IPs, or have different sharing terms.
+        // The Service may now list fewer external IPs, or have a different sharing key or ports.
         self.dirty.waiting |= external(old).iter().any(in_pool);
         let (before, after) = (cluster(old), cluster(new));
-        // If ClusterIPs are assigned here, none of them comes from a pool.
+        // Only API server ClusterIPs need this check: standalone mode does not assign ClusterIPs from a pool.
         if before != after && self.settings.service_cidrs.is_empty() {
             self.dirty.all |= before.iter().chain(after).any(in_pool);
         }
@@ -267,14 +267,14 @@ impl State {
         concerned
     }
 
-    /// Records the labels of a namespace, or that it is gone; returns whether that concerns a pool.
+    /// Sets or removes a namespace's labels. Returns true if the labels changed and any pool selects namespaces by label.
     fn namespace_moved(&mut self, name: &str, labels: Option<Labels>) -> bool {
         let concerned = self.namespaces.set(name, labels) && self.pools.select_namespaces();
         self.dirty.all |= concerned;
         concerned
     }
 
-    /// Records the IPs on which the members listen, each with its node name.
+    /// Records the IPs on which the agents listen, each with its node name.
     pub fn set_members(&mut self, members: BTreeMap<IpAddr, String>) {
         let places = self.ownership.set_members(members);
         if self.owners_moved(&places) {
@@ -282,7 +282,7 @@ impl State {
         }
     }
 
-    /// Records the owner that a node detected for `ip`. `None` clears it.
+    /// Records the conflicting user of `ip`, such as a LAN host, that a node detected. `None` clears the conflict.
     pub fn set_found(&mut self, ip: IpAddr, owner: Option<Owner>) {
         let places = self.ownership.set_found(ip, owner);
         if self.owners_moved(&places) {
@@ -331,7 +331,7 @@ impl State {
         named.any(|place| self.pools.touches(place))
     }
 
-    /// Marks Services as dirty after the owners of the IPs in `places` changed. Returns whether a pool is affected.
+    /// Marks Services as dirty after the nodes or hosts that use the IPs in `places` changed. Returns whether a pool is affected.
     fn owners_moved(&mut self, places: &[Place]) -> bool {
         // A Service may be requesting one of these IPs, as its VIP or ClusterIP.
         self.dirty.waiting |= !places.is_empty();
@@ -343,12 +343,12 @@ impl State {
     fn renew_pools(&mut self) {
         let definitions: Vec<Definition> = self.definitions.iter().cloned().collect();
         let (pools, mut problems) = self.pools.renew(&definitions);
-        // While a pool is refused, addresses outside the pools are left alone.
+        // Services keep VIPs outside the pools while a pool is rejected, so a change in rejections affects them too.
         self.dirty.all |= pools != self.pools || problems != self.refusals();
         self.refused = problems.len();
         problems.extend(warning::owned_addresses(&pools, &self.ownership));
         let advertisements = self.advertisements.values();
-        // A cluster always has namespaces and nodes.
+        // Only a manifest directory can be missing Namespace or Node objects.
         if self.settings.pool_namespace.is_none() && self.namespaces.is_empty() {
             problems.extend(warning::without_namespaces(&pools));
         }
@@ -376,8 +376,8 @@ impl State {
         )
     }
 
-    /// Records which pools and Services the source could not read. VIPs outside the known pools are then left alone, as are the assignments
-    /// of the unreadable Services.
+    /// Records which pools and Services could not be decoded. VIPs outside the known pools are then left alone, as are the assignments of
+    /// the unreadable Services.
     pub fn set_unreadable(&mut self, problems: &[Problem]) {
         self.dirty
             .services
@@ -431,7 +431,7 @@ impl State {
         self.refused > 0 || self.unreadable.may_have_assigned()
     }
 
-    /// Keeps the assignments of Services that were never seen here.
+    /// Keeps the assignments of Services that this node has never seen in its manifests.
     ///
     /// Copies of the manifests reach the nodes at different times. A newly elected allocator may be the last node to see a
     /// Service that already has its address. It keeps such assignments for a while before it treats the Services as deleted.
@@ -440,7 +440,7 @@ impl State {
         self.removed.clear();
     }
 
-    /// Treats absent Services as deleted again. Those with an assignment are decided next.
+    /// Ends `keep_absent`: the next allocation pass releases the IPs of Services that are missing from this node's manifests.
     pub fn free_absent(&mut self, assignments: &Assignments) {
         self.keep_absent = false;
         self.removed.clear();
@@ -449,14 +449,15 @@ impl State {
         self.dirty.services.extend(absent.cloned());
     }
 
-    /// Keeps the assignment of each given Service that is absent here, until [`State::confirm`] says that it is deleted.
+    /// Keeps the assignment of each given Service that is missing from this node's manifests, until [`State::confirm`] reports that it is
+    /// deleted.
     pub fn await_majority<'a>(&mut self, services: impl Iterator<Item = &'a ObjectKey>) {
         let absent = services.filter(|key| !self.services.contains_key(*key));
         self.elsewhere.extend(absent.cloned());
     }
 
-    /// Applies the view of the majority of members: which absent Services they lack too, and whether they have the same pools. Returns
-    /// whether the allocator has work.
+    /// Records which missing Services a majority of agents also consider deleted, and whether that majority has this node's pools. Returns
+    /// true if an allocation pass is needed.
     pub fn confirm(
         &mut self,
         is_deleted: impl Fn(&ObjectKey) -> bool,
@@ -471,12 +472,12 @@ impl State {
         !self.dirty.is_empty()
     }
 
-    /// Whether most members may have other pools than this one.
+    /// Whether a majority of agents may have different pools from this node.
     pub(crate) fn are_pools_disputed(&self) -> bool {
         self.are_pools_disputed
     }
 
-    /// Whether an absent Service keeps its assignment, because it may only be unreadable, or missing on this member alone.
+    /// Whether an absent Service keeps its assignment, because it may only be unreadable, or missing on this node alone.
     pub(crate) fn keeps(&self, absent: &ObjectKey) -> bool {
         let may_exist = self.keep_absent || self.unreadable.file().is_some();
         self.elsewhere.contains(absent)
@@ -489,7 +490,7 @@ impl State {
         &self.settings
     }
 
-    /// Whether no API server assigns ClusterIPs and node ports.
+    /// Whether ferrolb runs without an API server, and so assigns ClusterIPs and node ports itself.
     pub(crate) fn is_standalone(&self) -> bool {
         !self.settings.service_cidrs.is_empty()
     }
@@ -539,7 +540,7 @@ impl State {
         self.dirty.services.insert(service);
     }
 
-    /// Whether `ip` is a node or API server IP that an active pool lends to Services.
+    /// Whether `ip` is a node or API server IP that an active pool offers as a VIP.
     #[doc(hidden)]
     pub fn is_lent(&self, ip: IpAddr) -> bool {
         let pool = self.pools.containing(ip);
@@ -577,7 +578,7 @@ impl State {
         self.problems.get(..self.refused).unwrap_or_default()
     }
 
-    /// The owners of addresses outside this load balancer, except for ClusterIPs.
+    /// The IPs that nodes, pods, LAN hosts and other load balancers use. Excludes ClusterIPs.
     pub fn ownership(&self) -> &Ownership {
         &self.ownership
     }
@@ -587,7 +588,7 @@ impl State {
         &self.problems
     }
 
-    /// Marks Services that must be decided again.
+    /// Queues `services` for the next allocation pass.
     pub fn decide_again(&mut self, services: BTreeSet<ObjectKey>) {
         self.dirty.services.extend(services);
     }

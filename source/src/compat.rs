@@ -1,4 +1,4 @@
-//! Released items that ferrolb itself does not use. Other modules only re-export them at their released paths.
+//! Public items kept only for API compatibility. Other modules re-export them at their original paths.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,12 @@ pub use crate::cluster::nodes::MIN_NODES as FEWEST_NODES;
 pub use crate::files::document::{MAX_OBJECTS_PER_FILE as MOST_OBJECTS, Manifest as Found};
 use crate::files::once::read_each;
 
-/// Reads several paths whose objects belong together.
+/// Reads the manifests at all `paths` as one set of objects.
 pub fn read_all(paths: &[PathBuf]) -> io::Result<Batch> {
     read_each(paths, |_, _| {})
 }
 
-/// Reads a path, and also returns the raw objects of every kind.
+/// Reads the manifests at `path`, and also returns the raw objects of every kind.
 pub fn read_with_values(path: &Path) -> io::Result<(Batch, Vec<Value>)> {
     let mut values = Vec::new();
     let batch = read_each(&[path.to_owned()], |_, value| values.push(value))?;
@@ -30,7 +30,7 @@ pub mod memory {
 
     pub fn keep_little() {}
 
-    /// Never ends: callers may take its end for that of the runtime.
+    /// Does nothing and never returns, because callers may treat a return as runtime shutdown.
     pub async fn tend() {
         std::future::pending().await
     }

@@ -45,16 +45,16 @@ use watch::{Debounce, Followed, Follower, Watch};
 /// Settings for watching a manifest directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// The debounce time: how long writes must pause before a scan.
+    /// The debounce time: how long file writes must pause before a directory scan.
     pub quiet: Duration,
-    /// The longest that continuous writes can delay a scan.
+    /// The longest that continuous file writes can delay a directory scan.
     pub busy: Duration,
-    /// How long an object must be missing before it is removed.
+    /// How long an object must be missing from the manifests before it is removed.
     pub settle: Duration,
     /// The polling interval, needed because bind mounts and network file systems send no inotify events. A large
     /// directory is polled less often.
     pub rescan: Duration,
-    /// After this time, a scan that has not finished is reported.
+    /// How long a directory scan may run before it is reported as slow.
     pub patience: Duration,
     /// The limits on file size and file count.
     pub limits: Limits,
@@ -106,18 +106,18 @@ pub struct FilesSource {
     synth: Synth,
     watch: Option<Watch>,
     debounce: Debounce,
-    /// When the last scan ended, and its duration (zero if it found changes). `None` before the first scan.
+    /// When the last directory scan ended, and its duration (zero if it found changes). `None` before the first scan.
     scanned: Option<(Instant, Duration)>,
 }
 
-/// The state that a scan needs, moved to the thread that reads.
+/// The state that the blocking thread needs to scan the manifest directory.
 #[derive(Debug)]
 struct Reader {
     scanner: Scanner,
     follower: Option<Follower>,
 }
 
-/// A scan in progress.
+/// A manifest directory scan in progress.
 #[derive(Debug)]
 struct Reading {
     scan: JoinHandle<(Followed, Scan)>,
@@ -162,7 +162,7 @@ impl FilesSource {
         }
     }
 
-    /// Starts a scan on a blocking thread.
+    /// Starts a manifest directory scan on a blocking thread.
     fn begin(&mut self) {
         let new = self.watch.is_none();
         let watch = self.watch.get_or_insert_with(|| Watch::new(&self.dir));
@@ -183,7 +183,7 @@ impl FilesSource {
         });
     }
 
-    /// Processes the result of a scan.
+    /// Processes a finished directory scan. Returns the resulting object changes, if any.
     fn end(&mut self, read: Result<(Followed, Scan), JoinError>, began: Instant) -> Option<Batch> {
         self.debounce.done(began);
         let took = began.elapsed();

@@ -26,12 +26,12 @@ pub mod internal {
     pub use crate::cluster::list_watch::WatchGroup;
 }
 
-/// A source of changes.
+/// A stream of Kubernetes object changes, from the API server or a manifest directory.
 pub trait Source: Send {
-    /// The next batch; the first is the complete state of the source. `None` when the source has ended for good.
+    /// Waits for the next batch of object changes; the first holds all objects. Returns `None` once the source has ended.
     fn next(&mut self) -> impl Future<Output = Option<Batch>> + Send;
 
-    /// Why the first batch is not ready, as one sentence per cause.
+    /// Why the initial sync is incomplete, as one sentence per cause.
     fn waits_for(&self) -> Vec<String> {
         Vec::new()
     }

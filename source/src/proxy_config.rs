@@ -29,7 +29,8 @@ pub fn inherit(
         settings.to_string()
     });
     let (mut config, mut dropped) = parse(merged.as_deref().unwrap_or(text))?;
-    // These settings are specific to kube-proxy and its pods, so a replacement need not honour them.
+    // `mode`, `strictARP`, the kubeconfig and the hostname override are specific to kube-proxy and its pods, so a replacement need not
+    // honour them.
     dropped.retain(|problem| !["mode", "ipvs.strictARP"].contains(&problem.field.as_str()));
     config.kubeconfig = None;
     config.hostname_override = None;

@@ -26,7 +26,7 @@ use smol_str::SmolStr;
 #[cfg(test)]
 mod tests;
 
-/// The Services, Pods and slices seen, and the slices derived from them.
+/// Derives EndpointSlices from the Services and Pods in a manifest directory.
 #[derive(Debug, Default)]
 pub struct Synth {
     services: BTreeMap<ObjectKey, Arc<Service>>,
@@ -42,7 +42,7 @@ pub struct Synth {
     sizes: BTreeMap<ObjectKey, usize>,
     /// The endpoint limit per Service, or `None` while the total is within `MAX_ENDPOINTS`.
     limit: Option<usize>,
-    /// The problems of the source.
+    /// The latest manifest problems, kept so that the endpoint limit warning can be appended.
     problems: Vec<Problem>,
 }
 
@@ -50,8 +50,8 @@ pub struct Synth {
 const MAX_ENDPOINTS: usize = 100_000;
 
 impl Synth {
-    /// Adds the resulting changes of slices to a batch. New and changed slices go before everything else, so that no Service is
-    /// seen without its endpoints.
+    /// Adds the derived EndpointSlice changes to `batch`. New and changed slices go before everything else, so that no Service is seen
+    /// without its endpoints.
     pub fn apply(&mut self, mut batch: Batch) -> Batch {
         let (mut dirty, mut pods) = (BTreeSet::new(), BTreeMap::new());
         for change in &batch.changes {
@@ -205,7 +205,7 @@ impl Synth {
     }
 }
 
-/// How many endpoints one pod of a Service counts as.
+/// The number of endpoints that each pod counts towards `MAX_ENDPOINTS`: one per Service port.
 fn each(service: &Service) -> usize {
     service.ports.len().max(1)
 }
@@ -231,7 +231,7 @@ fn in_namespace<'m, T>(
         .map(|(_, value)| value.as_ref())
 }
 
-/// Whether the pod is one of those that the Service selects.
+/// Whether the Service's selector matches the pod's labels. Does not compare namespaces.
 pub fn selects(service: &Service, pod: &Pod) -> bool {
     !service.selector.is_empty()
         && service.service_type != ServiceType::ExternalName
@@ -322,7 +322,7 @@ fn hints(
     Hints { nodes, zones }.some()
 }
 
-/// The ports of a Service on one pod; ports that the pod does not have are left out.
+/// Resolves the Service's target ports on `pod`. Skips named ports that the pod does not have.
 fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     let resolve = |port: &ServicePort| match &port.target_port {
         TargetPort::Number(number) => Some(*number),

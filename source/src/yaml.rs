@@ -16,7 +16,7 @@ use serde_yaml::{DuplicateKeyPolicy, Error, ExternalMessageSource};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct YamlError {
-    /// Line, counted from 1, if known.
+    /// The error's line number, counted from 1, if known.
     pub line: Option<usize>,
     /// A one-line description of the error.
     pub message: String,
@@ -36,7 +36,7 @@ const MAX_ADDED: usize = 1 << 20;
 /// get the allowance of a large one.
 const ADDED_PER_BYTE: usize = 16;
 
-/// The maximum number of [`respelt`] fixes per document. Each requires another parse.
+/// The maximum number of YAML 1.1 compatibility rewrites ([`respelt`]) per document. Each requires another parse.
 const MAX_RESPELT_PLACES: usize = 32;
 
 fn options(depth: usize, length: usize) -> serde_yaml::Options {
@@ -62,7 +62,7 @@ fn options(depth: usize, length: usize) -> serde_yaml::Options {
     options
 }
 
-/// Parses one document to any type, up to this nesting depth. Of duplicate keys, the last one counts.
+/// Parses one YAML document to any type, up to this nesting depth. Of duplicate keys, the last one counts.
 pub(crate) fn read<T: DeserializeOwned>(text: &str, depth: usize) -> Result<T, YamlError> {
     parse(text, depth, DuplicateKeyPolicy::LastWins)
 }
@@ -112,14 +112,14 @@ fn respelt(text: &str, error: &Error) -> Option<String> {
     };
     let spaces = match kind {
         ErrorKind::CommentNotSeparated => 1,
-        // The indentation of a line within quotes is no part of the value.
+        // Extra indentation inside a multi-line quoted YAML string does not change its value.
         ErrorKind::InvalidQuotedScalarIndent => 4 * MAX_DEPTH,
         _ => return None,
     };
     Some(format!("{before}{}{after}", " ".repeat(spaces)))
 }
 
-/// Parses one document; an empty one is null.
+/// Parses one YAML document; an empty one is null.
 pub fn value(text: &str) -> Result<Value, YamlError> {
     parse(text, MAX_DEPTH, DuplicateKeyPolicy::Error).map(with_integers)
 }

@@ -9,7 +9,7 @@ use ferrolb_api::view::Service;
 
 use super::node_ports::gets_node_ports;
 
-/// The position of each Service in the arrival order.
+/// The order in which Services claimed external IPs or node ports. The earliest Service wins a conflict.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals(BTreeSet<(NonZeroU32, ObjectKey)>);
 
@@ -24,7 +24,7 @@ impl Arrivals {
         }
     }
 
-    /// The position shared by all Services that arrive in this pass. `open` has the positions of the Services being decided.
+    /// Returns the arrival position for Services that are new in this allocation pass: one past all stored positions and those in `open`.
     pub(super) fn next(&self, open: impl Iterator<Item = NonZeroU32>) -> NonZeroU32 {
         let last = open.chain(self.0.last().map(|(place, _)| *place)).max();
         last.map_or(NonZeroU32::MIN, |last| last.saturating_add(1))

@@ -25,7 +25,7 @@ pub(super) fn has_any(service: &Service) -> bool {
     !service.headless && service.service_type != ServiceType::ExternalName
 }
 
-/// The ClusterIPs that a Service has after a pass.
+/// The ClusterIPs that a Service has after an allocation pass.
 pub(super) struct Granted {
     pub(super) ips: Vec<IpAddr>,
     /// Why the Service did not get the ClusterIPs that it needs.
@@ -78,7 +78,7 @@ impl ClusterIps {
             let ips = self.adopt(service, old);
             all.push((service, Granted { ips, problem: None }));
         }
-        // Granting one requested address can free another that a different Service requests.
+        // Granting one requested ClusterIP can free another that a different Service requests.
         let mut progress = true;
         while progress {
             progress = false;
@@ -108,7 +108,7 @@ impl ClusterIps {
         all.into_iter().map(|(_, granted)| granted).collect()
     }
 
-    /// Adopts the Service's existing addresses, except those that another Service already holds.
+    /// Reclaims and returns the Service's `old` ClusterIPs, except any that another Service holds.
     fn adopt(&mut self, service: &Service, old: &[IpAddr]) -> Vec<IpAddr> {
         if !has_any(service) {
             return Vec::new();
@@ -121,7 +121,7 @@ impl ClusterIps {
             .collect();
         let single = service.dual_stack == DualStack::Single && service.cluster_ips.len() < 2;
         if let Some(first) = service.primary_family {
-            // Addresses of a family that is no longer requested are not kept, unless the Service names them.
+            // Drop ClusterIPs of an IP family that is no longer requested, unless `spec.clusterIPs` lists them.
             kept.retain(|ip| {
                 !single || Family::of(*ip) == first || service.cluster_ips.contains(ip)
             });
@@ -201,7 +201,7 @@ impl ClusterIps {
         exclusions: &Exclusions<'_>,
     ) -> Result<(), Outcome> {
         let single = service.dual_stack == DualStack::Single;
-        // A load balancer can be announced without a ClusterIP of a family that has no range; a plain Service has no other address.
+        // A LoadBalancer Service is reachable at its VIP even if its IP family has no Service CIDR. Other types need a ClusterIP.
         let needed = service.service_type != ServiceType::LoadBalancer;
         if cidrs.is_empty() {
             if held.is_empty() && needed {
@@ -280,7 +280,7 @@ impl ClusterIps {
             self.taken
                 .first_free(first, last, |ip| exclusions.check(ip, spare))
         };
-        // Fall back to IPs within node subnets and pod CIDRs, because a subnet such as 10.0.0.0/8 covers the whole range.
+        // Fall back to IPs within node subnets and pod CIDRs, because a subnet such as 10.0.0.0/8 covers the whole Service CIDR.
         find(true).or_else(|| find(false))
     }
 }

@@ -51,8 +51,8 @@ impl<'a> Context<'a> {
             .find(|ip| !self.index.holds(*ip))
     }
 
-    /// The owner that prevents automatic assignment of `ip` to the Service. Another Service that lists `ip` in `externalIPs` is no obstacle
-    /// if the two may share it.
+    /// The conflicting user (such as a node or LAN host) that prevents automatic assignment of `ip` to the Service. Another Service that
+    /// lists `ip` in `externalIPs` is no obstacle if the two may share it.
     pub(super) fn bars(&self, ip: IpAddr, key: &ObjectKey, terms: &Terms) -> Option<Owner> {
         let shares = |other: &ObjectKey| {
             let other = self.state.services().get(other);
@@ -64,14 +64,14 @@ impl<'a> Context<'a> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The owners that prevent assigning `ip` to the Service. For a node IP that is lent to a pool, only `externalIPs` count, because the
-    /// node also appears as a LAN host and as its hostNetwork pods.
+    /// The existing users of `ip` that prevent assigning it to the Service. If a pool offers a node IP as a VIP, only `externalIPs`
+    /// conflict: the node would otherwise match as a LAN host or hostNetwork pod.
     fn owners(&self, ip: IpAddr, key: &ObjectKey) -> impl Iterator<Item = Owner> {
         let owners = self.state.ownership().bars(ip, key);
         owners.filter(move |owner| matches!(owner, Owner::External(_)) || !self.state.is_lent(ip))
     }
 
-    /// The owner of `ip` if a pool reserves it for another Service, or if it is in another Service's reuse delay.
+    /// Returns a conflict if a pool reserves `ip` for another Service, or if it is in another Service's reuse delay.
     fn reserved(&self, ip: IpAddr, key: &ObjectKey) -> Option<Owner> {
         let reserved = self.state.pools().reserved(ip);
         if self.cooldowns.bars(ip, key) && !self.index.holds(ip) && reserved.is_none() {
@@ -82,8 +82,8 @@ impl<'a> Context<'a> {
         other.cloned().map(Owner::Reserved)
     }
 
-    /// The owner that blocks the Service's explicit request for `ip`. `externalIPs` do not block it: any tenant can set them, whereas the
-    /// administrator controls the pool.
+    /// The conflicting user that blocks the Service's explicit request for `ip`. `externalIPs` do not block a request: any tenant can set
+    /// them, whereas the administrator controls the pool.
     pub(super) fn refuses(&self, ip: IpAddr, key: &ObjectKey) -> Option<Owner> {
         let mut owners = self.owners(ip, key);
         let owner = owners.find(|o| !matches!(o, Owner::External(_)));
@@ -91,15 +91,15 @@ impl<'a> Context<'a> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The owner of an IP outside all pools. EndpointSlices are ignored: they change constantly, and each change would have to update the
-    /// request's error message.
+    /// The node, host or other user of an IP outside all pools. EndpointSlices are ignored: they change constantly, and each change would
+    /// have to update the request's error message.
     pub(super) fn outside(&self, ip: IpAddr) -> Option<Owner> {
         let mut owners = self.state.ownership().owners(ip);
         let owner = owners.find(|o| !matches!(o, Owner::External(_) | Owner::Endpoint(_)));
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The conflicting owner, if any, that forces a Service to give up its VIP `ip`.
+    /// The conflicting user, such as a node, that forces a Service to give up its VIP `ip`.
     pub(super) fn evicts(&self, ip: IpAddr) -> Option<Owner> {
         let owner = self.state.ownership().evicts(ip);
         let owner = owner.filter(|_| !self.state.is_lent(ip));

@@ -1,7 +1,8 @@
 //! The reuse delay: a released VIP cools down before another Service gets it, because clients, DNS records and firewall rules may still
 //! associate it with the old Service.
 //!
-//! A pass starts a cooldown for every VIP of its Services before placement, and cancels it for the VIPs that are still assigned at the end.
+//! An allocation pass starts a cooldown for every VIP of its Services before assigning any, and cancels it for the VIPs that are still
+//! assigned at the end.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,24 +23,24 @@ const MAX_REMEMBERED_RANGES: usize = 1 << 14;
 /// When an IP's cooldown ends, and its previous holders, which may reclaim it earlier.
 type Cooldown = (Instant, Vec<ObjectKey>);
 
-/// The addresses in their reuse delay.
+/// The released VIPs that other Services cannot get until the pool's reuse delay ends.
 #[derive(Debug, Default)]
 pub(super) struct Cooldowns {
-    /// The current time. `None` if the clock was never set, which disables cooldowns.
+    /// The current time. `None` if the clock was never set, which disables VIP reuse delays.
     now: Option<Instant>,
     all: BTreeMap<IpAddr, Cooldown>,
-    /// The earliest time at which a cooldown can end.
+    /// The earliest time at which a VIP's reuse delay can end.
     next: Option<Instant>,
-    /// IPs that may have been released since the last pass, each with its previous holder.
+    /// IPs that may have been released since the last allocation pass, each with its previous holder.
     left: Vec<(IpAddr, Option<ObjectKey>)>,
-    /// The IPs whose cooldown the current pass started.
+    /// The VIPs whose reuse delay began in this allocation pass, each with its previous Service.
     new: Vec<(IpAddr, Option<ObjectKey>)>,
     /// The reuse delay of each range, including ranges removed from their pool, which may be added again.
     delays: BTreeMap<AddressRange, Duration>,
 }
 
 impl Cooldowns {
-    /// Sets the clock. Returns whether a cooldown has ended.
+    /// Sets the clock. Returns true if any VIP's reuse delay has ended.
     pub(super) fn advance(&mut self, now: Instant) -> bool {
         self.now = Some(now);
         if self.next.is_none_or(|next| now < next) {
@@ -51,7 +52,7 @@ impl Cooldowns {
         self.all.len() < before
     }
 
-    /// When a cooldown may end next.
+    /// The earliest time at which a VIP's reuse delay can end.
     pub(super) fn due(&self) -> Option<Instant> {
         self.next
     }
@@ -84,7 +85,7 @@ impl Cooldowns {
         }
     }
 
-    /// Ends a pass, cancelling the cooldown of each IP that its Service still holds.
+    /// Ends an allocation pass, cancelling the reuse delay of each IP that its Service still holds.
     pub(super) fn end(&mut self, index: &Index, pools: &Pools) {
         for (ip, key) in std::mem::take(&mut self.new) {
             let Some((until, had)) = self.all.get_mut(&ip) else {
@@ -154,7 +155,7 @@ impl Cooldowns {
         self.now?.checked_add(delay).filter(|_| !delay.is_zero())
     }
 
-    /// Suspends the cooldown of these addresses, until they are given to [`Cooldowns::resume`].
+    /// Removes and returns the reuse delays of `ips`. [`Cooldowns::resume`] restores them.
     pub(super) fn suspend(&mut self, ips: impl Iterator<Item = IpAddr>) -> Vec<(IpAddr, Cooldown)> {
         ips.filter_map(|ip| self.all.remove_entry(&ip)).collect()
     }
@@ -163,13 +164,13 @@ impl Cooldowns {
         self.all.extend(cooldowns);
     }
 
-    /// Whether `ip` is cooling down and the Service is not one of its previous holders.
+    /// Whether `ip` is in its reuse delay and the Service is not one of its previous holders.
     pub(super) fn bars(&self, ip: IpAddr, key: &ObjectKey) -> bool {
         let cooldown = self.all.get(&ip);
         cooldown.is_some_and(|(_, had)| !had.contains(key))
     }
 
-    /// The addresses of a range that are cooling down.
+    /// The IPs in `range` that are in their reuse delay.
     pub(super) fn within(&self, range: &AddressRange) -> impl Iterator<Item = IpAddr> {
         self.all.range(range.first..=range.last).map(|(ip, _)| *ip)
     }

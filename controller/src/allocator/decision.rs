@@ -42,7 +42,7 @@ pub(super) struct Decision {
     progress: Progress,
 }
 
-/// The state of a Service's load-balancer addresses.
+/// Whether a Service's VIP request is satisfied, pending or refused.
 enum Progress {
     /// The Service gets no VIP because of its type or load-balancer class.
     NotOurs(Outcome),
@@ -54,12 +54,12 @@ enum Progress {
     Refused(Outcome),
 }
 
-/// The result of a pass for one Service.
+/// The result of an allocation pass for one Service.
 pub(super) struct Decided {
     /// The Service's new assignment, or `None` if there is nothing to store.
     pub(super) assignment: Option<Arc<Assignment>>,
     pub(super) outcome: Outcome,
-    /// Whether to retry the Service in every batch.
+    /// Whether to retry the Service in every allocation pass.
     pub(super) retry: bool,
     /// Whether to retry the Service when a VIP is freed.
     pub(super) retry_when_freed: bool,
@@ -87,7 +87,7 @@ impl Decision {
         }
     }
 
-    /// Starts a decision for an unchanged Service that is being retried. Its assignment is still in the indexes.
+    /// Starts a decision for an unchanged Service that is being retried. Its assignment is still in the allocator's indexes.
     pub(super) fn unchanged(service: Arc<Service>, old: Arc<Assignment>) -> Self {
         let cluster = Granted {
             ips: old.cluster_ips.clone(),
@@ -104,7 +104,7 @@ impl Decision {
         }
     }
 
-    /// The Service's VIPs at this point of the pass.
+    /// The Service's VIPs at this point of the allocation pass.
     pub(super) fn addresses(&self) -> &[IpAddr] {
         &self.addresses
     }
@@ -117,7 +117,7 @@ impl Decision {
         }
     }
 
-    /// The Service's position among the [`Arrivals`] before this pass.
+    /// The Service's previous position in [`Arrivals`], which decides external IP and node port conflicts.
     pub(super) fn arrival(&self) -> Option<NonZeroU32> {
         self.old.arrival
     }
@@ -130,7 +130,8 @@ impl Decision {
         }
     }
 
-    /// The sort key for adopting previous VIPs: Services of other classes come first, and Services whose sharing terms changed come last.
+    /// The sort key for adopting previous VIPs: Services of other classes come first, and Services whose sharing key or ports changed come
+    /// last.
     pub(super) fn adoption_order(&self, state: &State) -> (bool, bool) {
         let is_ours = self.balancer(state) == Balancer::Ours;
         (is_ours, is_ours && self.terms_changed())
@@ -140,7 +141,7 @@ impl Decision {
         !self.old.addresses.is_empty() && self.old.terms != self.terms.fingerprint()
     }
 
-    /// Adds the Service's previous VIPs to `index`, if it may keep them. Returns whether this may have made room for other Services.
+    /// Adds the Service's previous VIPs to `index`, if it may keep them. Returns true if a VIP may have become free or shareable.
     pub(super) fn adopt(&mut self, state: &State, index: &mut Index) -> bool {
         let key = &self.service.key;
         match self.balancer(state) {
@@ -163,7 +164,7 @@ impl Decision {
                     self.pool.clone_from(&self.old.pool);
                     self.hold(&self.addresses, index);
                 }
-                // A waiting Service may be compatible with the changed sharing terms.
+                // The new sharing key or ports may let a pending Service share this VIP.
                 changed
             }
         }
@@ -220,7 +221,7 @@ impl Decision {
         self.progress = Progress::Satisfied;
     }
 
-    /// Returns the Service's result for this pass. `next` is the arrival position for new Services.
+    /// Returns the Service's result for this allocation pass. `next` is the arrival position for new Services.
     pub(super) fn finish(
         self,
         state: &State,
@@ -257,7 +258,7 @@ impl Decision {
         let assignment = if new == Assignment::default() && !names_cluster_ips {
             None
         } else if new == *self.old {
-            // Reuse the `Arc`, so that an unchanged assignment stays shared between copies of the table.
+            // Reuse the `Arc`, so that an unchanged assignment stays shared between copies of the assignment map.
             Some(self.old)
         } else {
             Some(Arc::new(new))
@@ -419,8 +420,8 @@ impl Decision {
         };
     }
 
-    /// Whether the Service keeps a usable address although an annotation of kube-vip or Cilium asks for another. The annotation may be a
-    /// leftover that MetalLB or an earlier version has ignored for years, while clients use the address.
+    /// Whether the Service keeps a usable VIP although an annotation of kube-vip or Cilium asks for another. The annotation may be a
+    /// leftover that MetalLB or an earlier version has ignored for years, while clients use the VIP.
     fn stays_despite(&self, request: &Request, state: &State) -> bool {
         let is_usable = |ip: &IpAddr| state.may_lack_pools() || !state.is_outside(*ip);
         let is_lost = |ip: &IpAddr| is_usable(ip) && !request.addresses().contains(ip);
@@ -465,7 +466,7 @@ impl Decision {
         !other && !self.addresses.is_empty() && addresses.all(|ip| pools.refused(name, *ip))
     }
 
-    /// Why the Service keeps a VIP outside all pools: there is no pool, a pool is invalid, or the members' pools differ. The VIP may come
+    /// Why the Service keeps a VIP outside all pools: there is no pool, a pool is invalid, or the agents' pools differ. The VIP may come
     /// from a pool that an administrator is still correcting.
     fn left_alone(&self, request: &Request, state: &State) -> Option<Outcome> {
         let pools = state.pools();

@@ -13,7 +13,7 @@ pub(super) struct Exclusions<'a> {
     state: &'a State,
     /// The assigned VIPs.
     index: &'a Index,
-    /// VIPs that are temporarily out of `index` while their Services are being decided.
+    /// VIPs that are temporarily out of `index` while their Services are being reallocated.
     moving: BTreeSet<IpAddr>,
 }
 
@@ -26,7 +26,7 @@ impl<'a> Exclusions<'a> {
         }
     }
 
-    /// Why no Service may have the address as its ClusterIP, as a relative clause.
+    /// Why `ip` cannot be a ClusterIP, as a "which ..." clause for error messages. `None` if `ip` is allowed.
     pub(super) fn refusal(&self, ip: IpAddr) -> Option<String> {
         let cidrs = &self.state.settings().service_cidrs;
         // Without Service CIDRs, an API server assigned the ClusterIP.

@@ -17,8 +17,8 @@ use crate::pool::Pools;
 use crate::pool::range::{Runs, is_buggy};
 use crate::pool::sharing::Terms;
 
-/// The sharing terms of a Service that holds a VIP. `None` for a Service that is known only from its assignment or belongs to another load
-/// balancer; no new Service shares with it.
+/// The sharing key and ports of a Service that holds a VIP. `None` for a Service that is known only from its assignment or belongs to
+/// another load balancer; no new Service shares with it.
 type Holder = Option<Arc<Terms>>;
 
 /// The Services that hold each VIP.
@@ -28,9 +28,9 @@ pub(super) struct Index {
     holders: BTreeMap<IpAddr, SmallVec<[(ObjectKey, Holder); 1]>>,
     taken: Runs,
     vacancies: Vacancies,
-    /// Sharing key -> addresses that have a holder with this key.
+    /// Maps each sharing key (`allow-shared-ip`) to the VIPs of the Services that use the key.
     shared: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// The sharing terms used for every holder without a sharing key.
+    /// One placeholder `Terms` value for all Services without a sharing key.
     unshared: Arc<Terms>,
     /// Namespace -> VIP -> number of the namespace's Services that hold the VIP. `None` if no pool has a quota.
     namespaces: Option<BTreeMap<String, BTreeMap<IpAddr, usize>>>,
@@ -78,7 +78,7 @@ impl Index {
         all.map(|(namespace, held)| (namespace.as_str(), held.keys().copied()))
     }
 
-    /// Whether a Service of the namespace has the address.
+    /// Whether any Service in `namespace` has the VIP `ip`. Always false unless a pool has a quota.
     pub(super) fn is_in_namespace(&self, ip: IpAddr, namespace: &str) -> bool {
         let of = self.namespaces.as_ref().and_then(|all| all.get(namespace));
         of.is_some_and(|addresses| addresses.contains_key(&ip))
@@ -110,7 +110,7 @@ impl Index {
         }
     }
 
-    /// How many addresses from `first` to `last` have a holder.
+    /// The number of assigned VIPs from `first` to `last`.
     pub(super) fn taken(&self, first: IpAddr, last: IpAddr) -> u128 {
         self.taken.count(first, last)
     }
@@ -175,7 +175,7 @@ impl Index {
         }
     }
 
-    /// The addresses that have a holder with this sharing key.
+    /// The VIPs of the Services whose sharing key is `key`.
     pub(super) fn shared_by(&self, key: &str) -> impl Iterator<Item = IpAddr> {
         self.shared.get(key).into_iter().flatten().copied()
     }
@@ -190,14 +190,14 @@ impl Index {
         self.holders.get(&ip).is_some_and(|h| find(h, key).is_ok())
     }
 
-    /// The other Services that hold these addresses.
+    /// The Services other than `key` that hold any of the VIPs in `ips`.
     pub(super) fn others(&self, ips: &[IpAddr], key: &ObjectKey) -> Vec<ObjectKey> {
         let holders = ips.iter().filter_map(|ip| self.holders.get(ip));
         let holders = holders.flatten().map(|(holder, _)| holder);
         holders.filter(|holder| *holder != key).cloned().collect()
     }
 
-    /// Why the Service may not share the address with its holders, and which holder prevents it.
+    /// Why the Service `key` may not share the VIP `ip`, and the Service that prevents it. `None` if there is no conflict.
     pub(super) fn clash(
         &self,
         ip: IpAddr,
@@ -221,8 +221,8 @@ impl Index {
             })
     }
 
-    /// Like `clash`, but for existing assignments, which may stay shared across namespaces. Ignores Services that are not known yet, whose
-    /// assignments were agreed together with this one, and Services of another load balancer, which already held the IP at the same time.
+    /// Finds a sharing conflict on VIPs that the Service already has. Unlike `clash`, ignores a pool's ban on cross-namespace sharing,
+    /// Services known only by their assignment, and Services of another load balancer: those already shared the VIP.
     pub(super) fn clash_of(
         &self,
         ips: &[IpAddr],

@@ -1,4 +1,4 @@
-//! The allocator: decides Services incrementally, one batch of changes at a time, using an index of the holders of addresses.
+//! The IP allocator: assigns IPs incrementally, one batch of changes at a time, using an index of the Services that hold each IP.
 //!
 //! A batch runs in the same order as a full pass, but only for the affected Services and for those that could not be served
 //! before:
@@ -51,7 +51,7 @@ use crate::assignment::{Assignment, Assignments, moved};
 use crate::outcome::{Desired, Outcome};
 use crate::state::{Dirty, State};
 
-/// A Service in the scope of a pass, with its previous assignment.
+/// A Service to reallocate, with its previous assignment.
 type Open = (Arc<Service>, Arc<Assignment>);
 
 /// Assigns VIPs, ClusterIPs and node ports to Services, with indexes that make incremental decisions cheap.
@@ -64,21 +64,21 @@ pub struct Allocator {
     node_ports: NodePorts,
     arrivals: Arrivals,
     cooldowns: Cooldowns,
-    /// The index does not contain the assignments yet.
+    /// Whether the indexes must be rebuilt from `assignments` by a full allocation pass.
     fresh: bool,
     /// Unserved Services that are retried in every batch: they request specific IPs, could swap VIPs with a Service in the batch, or are
     /// missing a ClusterIP or a node port.
     retry: BTreeSet<ObjectKey>,
-    /// Unserved Services that would accept any address; retried when one is freed.
+    /// Pending Services that request no specific IP. They are retried when any VIP is freed.
     retry_when_freed: BTreeSet<ObjectKey>,
-    /// An address was freed since the last pass.
+    /// Whether a VIP was freed since the last allocation pass.
     freed: bool,
-    /// ClusterIPs released through `observe` since the last pass.
+    /// ClusterIPs released through `observe` since the last allocation pass.
     left: Vec<IpAddr>,
 }
 
 impl Allocator {
-    /// Starts from these assignments. The first [`Allocator::decide`] is a full pass.
+    /// Creates an allocator from `existing` assignments. The first [`Allocator::decide`] visits every Service.
     pub fn new(existing: Assignments) -> Self {
         Self {
             assignments: existing,
@@ -96,28 +96,28 @@ impl Allocator {
         }
     }
 
-    /// Sets the clock for the reuse delays; without it, there are none. Returns whether an address has become free since the last
-    /// pass, so that another pass is due.
+    /// Sets the clock, without which VIP reuse delays are disabled. Returns true if a VIP has become free since the last `decide`.
     pub fn advance(&mut self, now: Instant) -> bool {
         self.freed |= self.cooldowns.advance(now);
         self.freed
     }
 
-    /// When a reuse delay may end next.
+    /// The earliest time at which a released VIP's reuse delay can end.
     pub fn due(&self) -> Option<Instant> {
         self.cooldowns.due()
     }
 
-    /// Restores a previous allocator's [`Allocator::recently_used`] ranges. Their unassigned IPs start a reuse delay with the first pass.
+    /// Restores a previous allocator's [`Allocator::recently_used`] ranges. Their unassigned IPs start a reuse delay with the first
+    /// allocation pass.
     pub fn recall(&mut self, used: &[AddressRange]) {
         self.cooldowns.recall(used);
     }
 
-    /// Replaces the assignments with those that the standalone agents agreed on. Returns the Services to decide next.
+    /// Replaces the assignments with those that the standalone agents agreed on. Returns the Services to pass to the next `decide`.
     #[must_use = "what is not decided again is missing in the index"]
     pub fn rebase(&mut self, agreed: &Assignments) -> BTreeSet<ObjectKey> {
         let moved = moved(&self.assignments, agreed);
-        // A full pass costs less than many single steps.
+        // If many assignments changed, rebuilding the indexes is cheaper than updating them per Service.
         if self.fresh || moved.len() > 16 + agreed.len() / 8 {
             self.fresh |= !moved.is_empty();
             for (key, old) in moved
@@ -138,8 +138,8 @@ impl Allocator {
         next
     }
 
-    /// Adopts an assignment made elsewhere, such as one read from the API server. Decide this Service next, together with the returned
-    /// Services, which hold one of its VIPs or node ports, or its old or new ClusterIP.
+    /// Adopts an assignment made elsewhere, such as one read from the API server. Pass this Service to the next `decide`, together with the
+    /// returned Services, which hold one of its VIPs or node ports, or its old or new ClusterIP.
     pub fn observe(&mut self, key: &ObjectKey, given: Option<Assignment>) -> Vec<ObjectKey> {
         let none = Assignment::default();
         let old = self.assignments.get(key).map_or(&none, AsRef::as_ref);
@@ -158,7 +158,7 @@ impl Allocator {
         let numbers = new.node_ports.iter().filter_map(|port| port.number);
         let users = numbers.flat_map(|number| self.node_ports.users(number));
         others.extend(users.filter(|user| *user != key).cloned());
-        // Remove the old IPs from the indexes now, because the next pass no longer knows the old assignment.
+        // Remove the old IPs from the indexes now, because the next allocation pass no longer knows the old assignment.
         self.index.remove(&old.addresses, key);
         self.cluster.remove(&old.cluster_ips, key);
         self.node_ports.remove(key);
@@ -170,7 +170,7 @@ impl Allocator {
         others
     }
 
-    /// The current assignments.
+    /// The VIPs, ClusterIPs and node ports currently assigned to each Service.
     pub fn assignments(&self) -> &Assignments {
         &self.assignments
     }
@@ -185,7 +185,7 @@ impl Allocator {
         self.node_ports.holder(number)
     }
 
-    /// The outcome for every Service.
+    /// The allocation result of each Service, with its reason.
     pub fn outcomes(&self) -> &BTreeMap<ObjectKey, Outcome> {
         &self.outcomes
     }
@@ -234,7 +234,7 @@ impl Allocator {
             (dirty.services.contains(key) || names_others()).then_some(given)
         });
         let given = given.flat_map(|given| &given.cluster_ips);
-        // A released ClusterIP that lies in a pool becomes available to any Service, which takes a full pass.
+        // A released ClusterIP that lies in a pool becomes available to any Service, so all Services must be revisited.
         let crosses = |ip: &IpAddr| state.pools().containing(*ip).is_some();
         let all = dirty.all || self.fresh || given.chain(&self.left).any(crosses);
         let scope: BTreeSet<ObjectKey> = if all {
@@ -287,8 +287,8 @@ impl Allocator {
         Context::new(state, &self.index, &self.cluster, &self.cooldowns)
     }
 
-    /// Removes the Services in `scope` from the indexes, and forgets the deleted ones. Returns the Services to decide, and whether a VIP
-    /// was freed.
+    /// Removes the Services in `scope` from the indexes, and forgets the deleted ones. Returns the Services to reallocate, and whether a
+    /// VIP was freed.
     fn open(
         &mut self,
         state: &State,
@@ -330,7 +330,7 @@ impl Allocator {
 
     /// Assigns the ClusterIPs and node ports. Also returns the requested ClusterIPs that are in use as VIPs.
     fn assign_cluster_ips(&mut self, state: &State, open: Vec<Open>) -> (Batch, BTreeSet<IpAddr>) {
-        // The VIPs of the Services in scope are temporarily out of the index.
+        // The VIPs of the Services being reallocated are temporarily out of the VIP index.
         let moving = open.iter().flat_map(|(_, old)| &old.addresses);
         let exclusions = Exclusions::new(state, &self.index, moving.copied().collect());
         let named = open.iter().flat_map(|(service, _)| &service.cluster_ips);
@@ -358,7 +358,7 @@ impl Allocator {
         (batch, contested)
     }
 
-    /// Adopts existing assignments and finds the Services that need other addresses. Returns whether this made room for others.
+    /// Restores each Service's previous VIPs, and checks them against its request. Returns true if a VIP may have become free or shareable.
     fn adopt(&mut self, state: &State, batch: &mut Batch) -> bool {
         let mut order: Vec<&mut Decision> = batch.values_mut().collect();
         order.sort_by_cached_key(|decision| decision.adoption_order(state));
@@ -387,7 +387,7 @@ impl Allocator {
         }
     }
 
-    /// Records the results. Returns the Services whose assignment or outcome changed.
+    /// Stores the results of an allocation pass. Returns the Services whose assignment or outcome changed.
     fn close(&mut self, state: &State, batch: Batch) -> Vec<ObjectKey> {
         let next = self
             .arrivals

@@ -23,7 +23,7 @@ pub fn gets_node_ports(service: &Service) -> bool {
     service.service_type == ServiceType::NodePort && !service.headless
 }
 
-/// A Service's node ports after a pass.
+/// A Service's node ports after an allocation pass.
 #[derive(Default)]
 pub(super) struct Numbered {
     pub(super) ports: Vec<NodePort>,

@@ -14,10 +14,10 @@ use super::index::Index;
 use super::request::MAX_EXCHANGE_ROUNDS;
 use crate::state::State;
 
-/// The Services of a batch.
+/// The Services in one allocation pass, each with its working state.
 pub(super) type Batch = BTreeMap<ObjectKey, Decision>;
 
-/// The step of a pass that gives out load-balancer addresses.
+/// The step of an allocation pass that assigns VIPs.
 pub(super) struct Placement<'a> {
     state: &'a State,
     index: &'a mut Index,
@@ -40,7 +40,7 @@ impl<'a> Placement<'a> {
         }
     }
 
-    /// Places the Services that need addresses until this frees nothing more.
+    /// Assigns VIPs to the pending Services in `batch`, repeating while a reassignment frees a VIP.
     pub(super) fn run(mut self, batch: &mut Batch) {
         self.cooldowns.begin(self.state.pools());
         let pending = batch
@@ -61,7 +61,7 @@ impl<'a> Placement<'a> {
             self.keep_shown(batch);
         }
         while self.place_each(batch, &order) || self.exchange(batch, &order) {}
-        // Refresh the error messages: they name an IP's holders, and more Services may have joined since.
+        // Refresh the error messages: they name a Service that holds the requested IP, and more may share that IP by now.
         for (_, key) in order.iter().filter(|(rank, _)| *rank == 0) {
             if let Some(decision) = batch.get_mut(key)
                 && let Some(result) = decision.search(self.context())
@@ -88,7 +88,7 @@ impl<'a> Placement<'a> {
         }
     }
 
-    /// Places the Services one by one. Returns whether that freed addresses that another may want.
+    /// Assigns VIPs to the Services in `order`, one by one. Returns true if any Service released an old VIP.
     fn place_each(&mut self, batch: &mut Batch, order: &[(u8, ObjectKey)]) -> bool {
         let mut freed = false;
         for (_, key) in order {
@@ -116,7 +116,7 @@ impl<'a> Placement<'a> {
     fn exchange(&mut self, batch: &mut Batch, order: &[(u8, ObjectKey)]) -> bool {
         let leaves = |key: &&ObjectKey| batch.get(*key).is_some_and(|d| d.may_exchange(self.state));
         let circle: Vec<&ObjectKey> = order.iter().map(|(_, key)| key).filter(leaves).collect();
-        // The reuse delay would deadlock the swap.
+        // Suspend the VIP reuse delay, which would stop these Services from swapping VIPs.
         let theirs = circle.iter().filter_map(|key| batch.get(*key));
         let suspended = self
             .cooldowns
@@ -158,7 +158,7 @@ impl<'a> Placement<'a> {
             for decision in circle.iter().filter_map(|key| batch.get(*key)) {
                 decision.hold(decision.addresses(), self.index);
             }
-            // A Service whose old VIP nobody takes is not part of a cycle, but may have taken an IP that a cycle needs.
+            // A Service whose old VIP nobody takes is not part of a swap cycle, but may have taken an IP that a cycle needs.
             let taken: BTreeSet<&IpAddr> = given.iter().flat_map(|(_, (taken, _))| taken).collect();
             let useless = |key: &ObjectKey| {
                 let left = batch.get(key).map(Decision::addresses);

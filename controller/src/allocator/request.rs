@@ -53,7 +53,7 @@ impl Families {
         }
     }
 
-    /// Whether these addresses (at most one per family) satisfy the requirement.
+    /// Whether `ips` (at most one per family) have the required IP families.
     pub(super) fn fit(self, ips: &[IpAddr]) -> bool {
         match self {
             Self::One(f) => matches!(ips, [ip] if Family::of(*ip) == f),
@@ -94,7 +94,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// The order in which Services get addresses: those with few choices come before those with many.
+    /// The allocation order, lowest first: requests for specific IPs, then for a pool, then for any IP.
     pub(super) fn rank(&self) -> u8 {
         match self.source {
             Source::Addresses(..) => 0,
@@ -111,11 +111,11 @@ impl Request {
         }
     }
 
-    /// Reads the request of a Service with these ClusterIPs.
+    /// Parses and validates a Service's VIP request. `cluster_ips` determine the IP families.
     pub(super) fn of(service: &Service, cluster_ips: &[IpAddr]) -> Result<Self, Outcome> {
         let notes = service.annotations();
         if let Some(what) = &notes.invalid {
-            // The text already names the field.
+            // The decoder's error message already names the invalid field.
             return Err(Outcome::new(Reason::InvalidRequest, "", what.clone()));
         }
         let foreign = Sharing::parse(notes.sharing_key.as_deref()).request_field;

@@ -301,7 +301,7 @@ impl<'a> Search<'a> {
         Ok((asked.to_vec(), pool))
     }
 
-    /// The conflicting owner, if any, that makes `ip` unavailable to the Service.
+    /// The conflicting user, such as a node, that makes `ip` unavailable to the Service.
     fn bars(&self, ip: IpAddr) -> Option<Owner> {
         if self.old.contains(&ip) {
             self.context.evicts(ip)
@@ -319,8 +319,8 @@ impl<'a> Search<'a> {
             .find_map(|spare| self.any_of_sparing(pools, spare))
     }
 
-    /// The addresses of other Services with the same Cilium sharing key. That key asks to share even if a lower address is free, whereas
-    /// MetalLB's only allows it.
+    /// The VIPs of other Services with the same Cilium sharing key. That key requests sharing even if a lower address is free, whereas
+    /// MetalLB's only allows sharing.
     fn of_cilium_key(&self, pools: &[&IpAddressPool]) -> Option<Choice> {
         let sharing = Sharing::parse(self.terms.key.as_deref());
         if sharing.admitted.is_empty() || !self.old.is_empty() {
@@ -441,7 +441,7 @@ fn why(reason: Reason, holder: &ObjectKey) -> String {
     }
 }
 
-/// Whether the Service's addresses satisfy its request and the current pools.
+/// Whether the Service's current VIPs (`old`) satisfy its request and the current pools.
 pub(super) fn satisfied(
     request: &Request,
     service: &Service,
@@ -485,10 +485,10 @@ pub(super) fn keeps(
     }
     let mut kept = format!("it keeps {}", list(old));
     kept += &match evicted {
-        // Two Services can have one address if the API server chose it as a ClusterIP; then it is announced.
+        // A VIP that the API server also allocated as a ClusterIP is still announced.
         Some((_, Owner::ClusterIp(_))) if outcome.reason == Reason::AddressOwned => String::new(),
         Some((ip, owner @ Owner::ClusterIp(_))) => format!(", but {ip} belongs to {owner}"),
-        // The message about the request already names the owner.
+        // The `AddressOwned` message already names the IP's conflicting user.
         Some(_) if outcome.reason == Reason::AddressOwned => ", which is not announced".to_owned(),
         Some((ip, owner)) => format!(", but {ip} belongs to {owner} and is not announced"),
         None if from.is_some_and(|pool| pools.get(pool).is_some()) => String::new(),

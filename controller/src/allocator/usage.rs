@@ -25,9 +25,9 @@ pub struct Count {
 /// A pool's IP counts, by family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// IPv4 addresses.
+    /// The pool's total and assigned IPv4 addresses.
     pub v4: Count,
-    /// IPv6 addresses.
+    /// The pool's total and assigned IPv6 addresses.
     pub v6: Count,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Vacancies {
 }
 
 impl Vacancies {
-    /// Starts with every range of `pools` vacant.
+    /// Starts with every range of `pools` marked as having free IPs.
     pub(super) fn new(pools: &Pools) -> Self {
         let mut all = Self::default();
         for pool in pools.iter() {
@@ -56,7 +56,7 @@ impl Vacancies {
         vacant.map(|(.., index)| *index)
     }
 
-    /// The index of the pool's range that has the address.
+    /// The index in `pool.ranges` of the range that contains `ip`.
     pub(super) fn index(&self, pool: &IpAddressPool, ip: IpAddr) -> Option<usize> {
         let (.., (of, _, index)) = self.range(ip)?;
         (of == pool.ranges.first()?.first).then_some(index)

@@ -1,4 +1,4 @@
-//! Reads earlier assignments from the Services themselves. Pure. MetalLB adopts in the same way, so its statuses are adopted too.
+//! Recovers existing VIP assignments from Service statuses, including statuses that MetalLB wrote. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -37,7 +37,7 @@ pub(super) fn correct_pools(assignments: &mut Assignments, had: &[(AddressRange,
     }
 }
 
-/// Removes forged VIPs from `assignments`, and returns them with their Services.
+/// Removes from `assignments` the VIPs that no controller can have assigned, and returns them with their Services.
 pub(super) fn remove_forged(
     assignments: &mut Assignments,
     is_forged: impl Fn(IpAddr) -> bool,
@@ -76,7 +76,7 @@ pub(super) struct InheritedDuplicate {
 
 /// Reads the assignments from the Service statuses in the initial list. Only LoadBalancer Services of `class` count.
 ///
-/// The current ports and sharing keys are taken as the terms under which the addresses were assigned: earlier ones are not known.
+/// Assumes that each Service's ports and sharing key are unchanged since its VIPs were assigned.
 pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
     let services = list.iter().filter_map(|change| match change {
         Change::Upsert(Object::Service(service)) => Some(&**service),

@@ -35,7 +35,7 @@ pub const NAME: &str = ferrolb_api::internal::OWN_MANAGER;
 /// The delay before retrying a list request after a transient failure.
 const LIST_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Writes to a cluster's API.
+/// Writes the controller's statuses and events to the Kubernetes API.
 pub struct KubeWriter {
     client: Client,
     /// The namespace of the pools.
@@ -215,8 +215,8 @@ impl Writer for KubeWriter {
     }
 }
 
-/// Whether a smaller write may succeed. Exceeding the annotation size limit gives an Invalid error, and exceeding etcd's limit gives a
-/// server error.
+/// Whether a smaller status patch may succeed. Exceeding the annotation size limit gives an Invalid error, and exceeding etcd's limit gives
+/// a server error.
 fn may_be_too_large(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else {
         return false;
@@ -229,8 +229,8 @@ fn may_be_too_large(error: &kube::Error) -> bool {
     }
 }
 
-/// Fallbacks for a write that is too large: without the annotation, then with only the unchanged VIPs, then with no VIP. Otherwise a tenant
-/// could keep a reclaimed VIP by filling its Service to the size limit.
+/// Fallbacks for a status patch that is too large: without the annotation, then with only the unchanged VIPs, then with no VIP. Otherwise a
+/// tenant could keep a reclaimed VIP by filling its Service to the size limit.
 fn lesser(write: &Write) -> impl Iterator<Item = Write> {
     let mut steps = Vec::new();
     if !write.addresses.is_empty() && write.addresses != write.before {

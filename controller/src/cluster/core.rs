@@ -45,7 +45,7 @@ pub(super) struct Core {
     limiter: Limiter,
     began: bool,
     found: ReportedOwners,
-    /// The problems that the source reported while reading objects.
+    /// The watch and decoding errors reported for Kubernetes objects.
     problems: Vec<Problem>,
     /// Problems about objects in the wrong namespace. Kept separately, because they must not count as unreadable pools.
     unused: Vec<Problem>,
@@ -83,7 +83,7 @@ impl Core {
         self.state.settings().class.as_deref()
     }
 
-    /// Processes a batch from the source. The first batch is a full list, and the VIPs in its Service statuses are adopted.
+    /// Processes a batch of object changes. The first batch is a full list, and the VIPs in its Service statuses are adopted.
     pub(super) fn batch(&mut self, mut batch: Batch, now: Instant) -> Vec<Event> {
         if self.foreign.are_kept {
             self.hide_foreign(&mut batch.changes);
@@ -91,8 +91,8 @@ impl Core {
         let mut events = Vec::new();
         if let Some(problems) = batch.problems {
             events.extend(report(&problems, &self.problems));
-            // Only problems with a single object count. If a whole kind cannot be listed, its known pools stay; if it was never
-            // listed, there are none.
+            // Only problems with a single object mark it as unreadable. If a whole kind cannot be listed, its known pools stay; if it was
+            // never listed, there are none.
             self.state.set_unreadable(&problems);
             self.problems = problems;
         }
@@ -157,7 +157,7 @@ impl Core {
         events
     }
 
-    /// Leaves foreign Services to their controllers. A Service that returns starts from its status, not from the IPs that it had there.
+    /// Hides Services whose status another controller wrote. A Service that becomes ours again is adopted from its current status.
     fn hide_foreign(&mut self, changes: &mut Vec<Change>) {
         let class = self.state.settings().class.as_deref();
         self.foreign.hide(changes, class, false);
@@ -230,7 +230,7 @@ impl Core {
         known.chain(self.state.unadvertised()).chain(unmet)
     }
 
-    /// The distinct causes of the writes to Services that currently fail.
+    /// The distinct API errors of the Service status writes that are currently failing.
     pub(super) fn write_failures(&self) -> impl Iterator<Item = &Refusal> {
         self.queue.failures()
     }
@@ -272,7 +272,7 @@ impl Core {
         report(&self.unused, &before)
     }
 
-    /// Gives addresses whose reuse delay has ended to the Services that wait.
+    /// Assigns VIPs whose reuse delay has ended to pending Services. Returns the events to publish.
     pub(super) fn wake(&mut self, now: Instant) -> Vec<Event> {
         self.decide(Vec::new(), now)
     }
@@ -358,7 +358,7 @@ impl Core {
         if self.reported.get(key).is_some_and(known) {
             return None;
         }
-        // The source that read an invalid request has already reported it, with its field.
+        // The decoder has already reported an invalid IP request, with its field.
         let known = outcome.reason == Reason::InvalidRequest
             && self.problems.iter().any(|p| p.is_about(Kind::Service, key));
         new.extend(outcome.problem(key).filter(|_| !known));
@@ -370,7 +370,8 @@ impl Core {
     /// Starts and returns the next status write that is due, if any.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
         let mut write = self.queue.begin(now)?;
-        // The queue drops the precondition after repeated conflicts, but the unseen change may be another controller's status.
+        // The queue drops the `resourceVersion` precondition after repeated conflicts, but the unseen change may be another controller's
+        // status.
         if self.foreign.are_kept
             && let Some(service) = self.state.services().get(&write.key)
         {
@@ -379,12 +380,12 @@ impl Core {
         Some(write)
     }
 
-    /// When the next write is due.
+    /// When the next Service status write is due.
     pub(super) fn due(&self) -> Option<Instant> {
         self.queue.due()
     }
 
-    /// When a reuse delay may end next.
+    /// The earliest time at which a released VIP's reuse delay can end.
     pub(super) fn reuse_due(&self) -> Option<Instant> {
         self.allocator.due()
     }
@@ -395,7 +396,7 @@ impl Core {
         (&self.state, &self.allocator, &self.queue)
     }
 
-    /// The number of writes in progress and of those waiting.
+    /// The numbers of Service status writes that are (in flight, queued).
     pub(super) fn left(&self) -> (usize, usize) {
         self.queue.left()
     }
@@ -429,7 +430,7 @@ fn report(problems: &[Problem], before: &[Problem]) -> Vec<Event> {
     new.into_iter().filter_map(Event::of_pool).collect()
 }
 
-/// Logs that a Service loses an address to its holder, and returns the event.
+/// Logs that `service` loses a duplicate VIP to `holder`, and returns the Kubernetes event.
 fn loses(service: &Service, address: IpAddr, holder: &str) -> Event {
     let event = Event::doubled(service, address, holder);
     warn!("Service {}: {}", event.object, event.note);

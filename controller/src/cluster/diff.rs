@@ -22,7 +22,7 @@ use crate::assignment::Assignment;
 pub struct Write {
     /// The Service to update.
     pub key: ObjectKey,
-    /// `metadata.uid` of the Service that was decided on. The write does not apply to a recreated Service of the same name.
+    /// The Service's `metadata.uid`, as a precondition. The write does not apply to a recreated Service of the same name.
     pub uid: String,
     /// The Service's `metadata.resourceVersion`. The write does not apply if anybody has changed the Service since.
     pub version: Option<NonZeroU64>,
@@ -37,7 +37,7 @@ pub struct Write {
 }
 
 impl Write {
-    /// Whether both writes have the same result, regardless of the previous status.
+    /// Whether both status writes have the same result, regardless of the previous status.
     pub(super) fn same(&self, other: &Self) -> bool {
         (&self.uid, &self.addresses, &self.ports, &self.pool)
             == (&other.uid, &other.addresses, &other.ports, &other.pool)
@@ -73,7 +73,8 @@ pub fn diff(
     })
 }
 
-/// The ports for the status: none, or all if one of them clashes. Kubernetes asks for all or none.
+/// The `ports` of a load-balancer ingress entry: all Service ports if any clashes with `sharers`, otherwise none. Kubernetes requires all
+/// or none.
 fn ports(service: &Service, sharers: &[&Service]) -> Box<[IngressPort]> {
     let others = sharers.iter().flat_map(|other| &other.ports);
     let taken: BTreeSet<_> = others.map(|p| (p.port, p.protocol)).collect();

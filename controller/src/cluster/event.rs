@@ -12,7 +12,7 @@ use ferrolb_api::view::Service;
 use super::diff::Write;
 use crate::outcome::Outcome;
 
-/// The API server refuses notes of more than 1024 bytes.
+/// The API server refuses event messages (`note`) of more than 1024 bytes.
 const MAX_NOTE_BYTES: usize = 1000;
 /// The burst size of the per-object event rate limit.
 const BURST: u32 = 10;
@@ -55,7 +55,7 @@ impl EventKind {
         }
     }
 
-    /// The event's type: `Warning`, else `Normal`.
+    /// Returns true for an event of type `Warning`, false for `Normal`.
     pub fn is_warning(self) -> bool {
         matches!(self, Self::Failed | Self::Doubled | Self::Pool)
     }
@@ -142,7 +142,7 @@ impl Event {
     }
 }
 
-/// Cuts a note to the API server's limit.
+/// Truncates an event message to `MAX_NOTE_BYTES`.
 pub(super) fn clip(note: &str) -> &str {
     &note[..note.floor_char_boundary(MAX_NOTE_BYTES)]
 }
@@ -151,12 +151,12 @@ pub(super) fn clip(note: &str) -> &str {
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
     left: BTreeMap<ObjectKey, (u32, Instant)>,
-    /// When the buckets that have refilled are next dropped.
+    /// When to next drop the token buckets that are full again.
     sweep: Option<Instant>,
 }
 
 impl Limiter {
-    /// Whether another event is allowed now.
+    /// Takes a token from the object's bucket. Returns false if its event rate limit is exceeded.
     pub(super) fn allow(&mut self, key: &ObjectKey, now: Instant) -> bool {
         let full = |at: Instant| now.saturating_duration_since(at) > REFILL_INTERVAL * BURST;
         if self.sweep.is_none_or(|at| at <= now) {

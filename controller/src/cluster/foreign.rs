@@ -1,5 +1,5 @@
-//! Before a takeover, presents each Service whose status another controller wrote as a Service of another `loadBalancerClass`. Its status
-//! is then left alone, and its IPs are proxied, but neither announced nor given to another Service. Pure.
+//! Until ferrolb takes over from another load balancer, presents each Service whose status another controller wrote as a Service of another
+//! `loadBalancerClass`. Its status is then left alone, and its IPs are proxied, but neither announced nor given to another Service. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,14 +17,16 @@ const AMBIGUOUS_MANAGERS: [&str; 3] = ["controller", "before-first-apply", UNKNO
 /// Tracks the Services whose status another controller may have written.
 #[derive(Debug, Default)]
 pub struct ForeignStatuses {
-    /// Whether the takeover is still to come. After changing this, pass [`Self::originals`] through [`Self::hide`] again.
+    /// Whether statuses that another controller wrote are left alone. After changing this, pass [`Self::originals`] through [`Self::hide`]
+    /// again.
     pub are_kept: bool,
     pools: Pools,
     services: BTreeMap<ObjectKey, Arc<Service>>,
 }
 
 impl ForeignStatuses {
-    /// Changes the class of the foreign Services of `class` in `changes`, and adds the Services that a pool change may affect.
+    /// Gives a placeholder `loadBalancerClass` to the Services of `class` whose status another controller wrote. After a pool change, also
+    /// appends the tracked Services to `changes`.
     ///
     /// With `announces`, a Service whose IPs are all in the pools keeps its class, because its controller may have been stopped.
     pub fn hide(&mut self, changes: &mut Vec<Change>, class: Option<&str>, announces: bool) {
@@ -53,13 +55,13 @@ impl ForeignStatuses {
         }
     }
 
-    /// The tracked Services as the source delivered them.
+    /// An upsert for each tracked Service, with its original `loadBalancerClass`.
     pub fn originals(&self) -> Vec<Change> {
         let all = self.services.values().cloned().map(Object::Service);
         all.map(Change::Upsert).collect()
     }
 
-    /// The field manager of the controller to which a Service is left, if any.
+    /// The field manager of the other controller that still owns the Service's status, if any.
     pub fn manager(&self, key: &ObjectKey) -> Option<&str> {
         let service = self.services.get(key).filter(|_| self.are_kept)?;
         let manager = service.labels.get(STATUS_MANAGER)?;

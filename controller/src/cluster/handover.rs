@@ -14,12 +14,12 @@ use super::diff::Write;
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     by_service: BTreeMap<ObjectKey, Move>,
-    /// The Services that give up each address.
+    /// For each VIP, the Services from whose status it must still be removed.
     leaving: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
     waiting: BTreeMap<IpAddr, BTreeSet<ObjectKey>>,
 }
 
-/// The VIPs that a pending write removes and adds. Tracked only for writes that remove one.
+/// The VIPs that a pending status write removes and adds. Tracked only for writes that remove one.
 #[derive(Debug)]
 struct Move {
     loses: Vec<IpAddr>,
@@ -35,7 +35,7 @@ fn only_in(these: &[IpAddr], others: &[IpAddr]) -> Vec<IpAddr> {
 }
 
 impl Handovers {
-    /// Records a Service's pending write. Returns the Services that this may unblock.
+    /// Records a Service's pending status write. Returns the Services that were waiting for a VIP that is now released.
     pub(super) fn note(&mut self, key: &ObjectKey, write: Option<&Write>) -> Vec<ObjectKey> {
         let now = write.map(|w| Move {
             loses: only_in(&w.before, &w.addresses),

@@ -19,16 +19,16 @@ use tracing::{info, warn};
 use super::problem_board::ProblemSlot;
 pub use crate::compat::tasks::keep;
 
-/// The key's field in the Secret, and so its file name when mounted.
+/// The Secret data key that holds the agents' shared key. Also the file name when mounted.
 pub const FIELD: &str = "key";
 /// The length of a generated key: 256 bits.
 const KEY_BYTES: usize = 32;
 /// The backoff after a failure to read or create the Secret.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// How often the Secret is checked.
+/// How often the Secret with the agents' shared key is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Creates the key Secret, and recreates it whenever it is deleted. Never returns. Unstable.
+/// Creates the Secret with the agents' shared key, and recreates it whenever it is deleted. Never returns. Unstable.
 #[doc(hidden)]
 pub async fn maintain(client: &Client, namespace: &str, name: &str, problems: ProblemSlot) {
     let mut keeper = Keeper {

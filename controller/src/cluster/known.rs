@@ -5,7 +5,7 @@
 //! which no tenant can write, and a VIP that is neither listed nor in a pool is not trusted. Without the list, every status is trusted: on
 //! the first start, and with MetalLB's CRD, which prunes the field.
 //!
-//! The list names the pool of each range. So after a start, addresses that two pools define stay in the one that had them.
+//! `knownAddresses` names the pool of each range. So after a start, addresses that two pools define stay in the one that had them.
 
 mod read;
 

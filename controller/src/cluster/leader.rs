@@ -33,9 +33,9 @@ use super::pool_status::PoolStatus;
 use super::verdict::Verdict;
 use super::writer::Writer;
 
-/// How long a Lease usually lasts after its last renewal.
+/// The default duration of the leader election Lease.
 pub const LEASE_DURATION: Duration = Duration::from_secs(5);
-/// The time between two renewals.
+/// The interval between renewals of the leader election Lease.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a candidate polls the Lease. A candidate dates a renewal from its previous poll, so that it takes over within the duration of
 /// the Lease. This uses up part of [`SAFETY_MARGIN`].
@@ -99,7 +99,7 @@ impl Term {
         *self.0.borrow()
     }
 
-    /// Moves the deadline to `until`. An expired term stays expired, because its tasks are already stopping.
+    /// Moves the end of the leadership term to `until`. An expired term stays expired, because its tasks are already stopping.
     fn extend(&self, until: Instant) {
         self.0.send_if_modified(|end| {
             let is_on = Instant::now() < *end;
@@ -110,19 +110,19 @@ impl Term {
         });
     }
 
-    /// Whether the term is still running.
+    /// Whether the leadership term is still running.
     pub fn is_on(&self) -> bool {
         Instant::now() < self.end()
     }
 
-    /// Makes the term end no later than `until`.
+    /// Makes the leadership term end no later than `until`.
     fn shorten(&self, until: Instant) {
         if until < self.end() {
             self.extend(until);
         }
     }
 
-    /// Waits until the term ends.
+    /// Waits until the leadership term ends.
     pub async fn over(&self) {
         let mut end = self.0.subscribe();
         while self.is_on() {
@@ -247,7 +247,7 @@ impl<L: Leases> Candidate<L> {
                         holder = Some(other);
                     }
                 }
-                // Another candidate won the race.
+                // Another candidate acquired the Lease first.
                 Err(Refusal::AlreadyExists | Refusal::Conflict { .. }) => {}
                 Err(refusal) => {
                     next = Instant::now() + RENEW_INTERVAL;
@@ -262,7 +262,8 @@ impl<L: Leases> Candidate<L> {
         }
     }
 
-    /// Renews the Lease. Returns when the term is over, because the API server did not answer or another controller has the Lease.
+    /// Renews the Lease. Returns when the leadership term is over, because the API server did not answer or another controller has the
+    /// Lease.
     pub async fn serve(&mut self, term: &Term) {
         let renewal = |signed_at: Option<Instant>| {
             signed_at.map_or_else(Instant::now, |at| at + RENEW_INTERVAL)
@@ -305,7 +306,7 @@ impl<L: Leases> Candidate<L> {
         };
         let done = timeout(RESIGN_TIMEOUT, async {
             match give_up().await {
-                // The last renewal was still in flight.
+                // The last Lease renewal was still in flight, so retry the release.
                 Err(Refusal::Conflict { .. }) => give_up().await,
                 done => done,
             }
@@ -320,7 +321,7 @@ impl<L: Leases> Candidate<L> {
         warn!("the Lease was not given up ({why}); another controller takes it in {lasts:?}");
     }
 
-    /// Tries to take the Lease, or to renew it during a term. A renewal is one request, unless the previous one failed.
+    /// Tries to take the Lease, or to renew it while leading. A renewal is one request, unless the previous one failed.
     async fn attempt(&mut self, term: Option<&Term>) -> Result<Attempt, Refusal> {
         let lease = match self.written.take() {
             Some(lease) => lease,
@@ -335,7 +336,7 @@ impl<L: Leases> Candidate<L> {
         let (began, lasts) = (Instant::now(), self.timing.lasts());
         let until = began + lasts - SAFETY_MARGIN;
         if let Some(term) = term {
-            // Others may read a shorter duration, even if the answer to this request is lost.
+            // Other candidates may see the shorter Lease duration even if this renewal's response is lost.
             term.shorten(until);
         }
         self.signed_at = Some(began);
@@ -393,18 +394,18 @@ impl<L: Leases> Candidate<L> {
     }
 }
 
-/// A writer that writes nothing after the end of a term.
+/// A `Writer` wrapper that blocks all API writes once the leadership term ends.
 pub struct Fenced<'a, W> {
     /// The wrapped writer.
     pub writer: &'a W,
-    /// The term during which writes are allowed. `None` always allows them.
+    /// The leadership term during which writes are allowed. `None` always allows them.
     pub term: Option<Term>,
 }
 
 impl<W> Fenced<'_, W> {
     async fn checked(&self) {
         if self.term.as_ref().is_some_and(|term| !term.is_on()) {
-            // The loop that waits for this write is about to end.
+            // Leadership is lost, so block this write until the main loop stops and drops it.
             pending().await
         }
     }

@@ -35,7 +35,7 @@ pub const FOUND: &str = "ferrolb.io/found-addresses";
 pub const MAX_REPORTED_ADDRESSES: usize = 64;
 /// The IPs reported in a Lease are ignored if its last renewal is older than this.
 const MAX_LEASE_AGE_SECONDS: i64 = 600;
-/// How often the Leases are listed.
+/// How often the agents' Leases are listed.
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The backoff after a failure to list the Leases.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -50,7 +50,7 @@ pub fn text(found: &ReportedOwners) -> Option<String> {
     (!entries.is_empty()).then(|| entries.join(","))
 }
 
-/// Formats one entry of the `FOUND` annotation. Returns `None` for a kind of owner that nodes do not report.
+/// Formats one entry of the `FOUND` annotation. Returns `None` for a kind of IP conflict that nodes do not report.
 pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
     match owner {
         Owner::Node(name) => Some(format!("{addr}=node {name}")),

@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 use super::problem_board::ProblemBoard;
 use crate::allocator::{Count, Usage};
 
-/// Handles to the metrics; clones share them.
+/// Handles to the controller's Prometheus metrics; clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Meter {
     /// Whether this controller is the leader.

@@ -12,15 +12,15 @@ use tokio::sync::watch;
 use super::leader::Leases;
 use super::report::{REPORT, encode_report};
 
-/// How long a starting controller may wait for the API server before that is a problem.
+/// How long a starting controller may wait for the API server before it reports a problem.
 pub const STARTUP_GRACE: Duration = Duration::from_secs(10);
 
-/// The problems of all tasks. Clones share them.
+/// The problems of all controller tasks. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct ProblemBoard(Arc<Mutex<Vec<watch::Receiver<Vec<Problem>>>>>);
 
 impl ProblemBoard {
-    /// Adds a slot for one task.
+    /// Returns a handle through which one controller task reports its problems.
     pub fn slot(&self) -> ProblemSlot {
         let slot = ProblemSlot::default();
         self.live_slots().push(slot.0.subscribe());
@@ -39,7 +39,7 @@ impl ProblemBoard {
     }
 }
 
-/// The problems of one task. Dropping the slot withdraws them.
+/// The current problems of one controller task. Dropping this handle clears them.
 #[derive(Debug, Default)]
 pub struct ProblemSlot(watch::Sender<Vec<Problem>>);
 
@@ -48,7 +48,7 @@ impl ProblemSlot {
         self.0.send_replace(Vec::from_iter(problems));
     }
 
-    /// Sets the failed requests for `object`. Outages do not count: the Lease could report them only after they have ended.
+    /// Reports the API errors for `object` as problems. Skips transient errors: the Lease could report an outage only after it has ended.
     pub fn set_refused<'a>(&self, object: &str, refusals: impl IntoIterator<Item = &'a Refusal>) {
         let lasting = refusals.into_iter().filter(|r| !r.passes()).cloned();
         self.set(
@@ -67,7 +67,7 @@ impl ProblemSlot {
     }
 }
 
-/// A Lease wrapper that adds the board's problems to every write, as an annotation.
+/// A Lease wrapper that adds the controller's problems to every write, as an annotation.
 pub struct ReportingLease<L>(pub L, pub ProblemBoard);
 
 impl<L: Leases> Leases for ReportingLease<L> {

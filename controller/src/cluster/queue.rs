@@ -1,5 +1,5 @@
-//! Schedules writes: at most one at a time per Service, a limited number in total, and retries after failures. Pure: clock and
-//! randomness are arguments.
+//! Schedules Service status writes: at most one at a time per Service, a limited number in total, and retries after failures. Pure: clock
+//! and randomness are arguments.
 //!
 //! | event | action |
 //! |---|---|
@@ -22,30 +22,30 @@ use tracing::{debug, info, warn};
 
 use super::diff::Write;
 
-/// The maximum number of concurrent writes.
+/// The maximum number of concurrent Service status writes.
 pub(super) const MAX_CONCURRENT_WRITES: usize = 8;
 /// The backoff between attempts to write a Service's status.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// A write that is not seen within this time is repeated.
+/// A status write is repeated if the Service watch does not confirm it within this time.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum retry delay while a Service's status has another Service's VIP.
 const URGENT_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// The count of a Service's reverted writes resets after this long without one.
+/// The count of a Service's reverted status writes resets after this long without one.
 const UNDONE_RESET_AFTER: Duration = Duration::from_secs(600);
-/// A Service often changes during a write, so this many conflicts are not reported.
+/// The number of failed status writes at which a conflict is logged as a warning. Occasional conflicts are normal.
 const MAX_UNREPORTED_CONFLICTS: u32 = 3;
 /// After this many consecutive conflicts, a write omits the `resourceVersion` precondition.
 const MAX_CONFLICTS: u32 = 5;
-/// The number of reverted writes that triggers a warning. Fewer may be accidental.
+/// The number of reverted status writes that triggers a warning. Fewer may be accidental.
 const UNDONE_WARNING_THRESHOLD: u32 = 3;
 
 #[derive(Debug, Default)]
 struct Entry {
     want: Option<Arc<Write>>,
     flying: Option<Arc<Write>>,
-    /// The last successful write, and whether the watch has confirmed it.
+    /// The last successful status write, and whether the watch has confirmed it.
     written: Option<(Arc<Write>, bool)>,
-    /// The last write was refused, because it was for an outdated version.
+    /// Whether the last status write failed with a `resourceVersion` conflict.
     outdated: bool,
     /// The number of consecutive `resourceVersion` conflicts.
     conflicts: u32,
@@ -61,7 +61,7 @@ pub(super) struct Queue {
     entries: BTreeMap<ObjectKey, Entry>,
     due: BTreeSet<(Instant, ObjectKey)>,
     flying: usize,
-    /// Current failures, each with the Services that it affects.
+    /// The current status write errors, each with the Services that it affects.
     faults: Vec<(Refusal, BTreeSet<ObjectKey>)>,
 }
 
@@ -143,7 +143,7 @@ impl Queue {
         }
     }
 
-    /// Marks the next due write as in flight, and returns it.
+    /// Marks the next due status write as in flight, and returns it.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
         while self.flying < MAX_CONCURRENT_WRITES {
             let (_, key) = self.due.first().filter(|(at, _)| *at <= now).cloned()?;
@@ -163,13 +163,13 @@ impl Queue {
         None
     }
 
-    /// When the next write is due.
+    /// When the next status write is due. `None` if none is queued or too many are in flight.
     pub(super) fn due(&self) -> Option<Instant> {
         let first = self.due.first().map(|(at, _)| *at);
         first.filter(|_| self.flying < MAX_CONCURRENT_WRITES)
     }
 
-    /// Handles the end of a write. Returns the write if it succeeded.
+    /// Records a status write's result and schedules any retry, with `chance` as jitter. Returns the write if it succeeded.
     pub(super) fn done(
         &mut self,
         key: &ObjectKey,
@@ -230,7 +230,7 @@ impl Queue {
         }
     }
 
-    /// Logs a new failure once, no matter how many Services it affects or how often it occurs.
+    /// Logs a new status write error once, no matter how many Services it affects or how often it occurs.
     fn fault(&mut self, key: &ObjectKey, refusal: &Refusal, failures: u32) {
         if refusal.is_stale() && failures < MAX_UNREPORTED_CONFLICTS {
             debug!(service = %key, "it changed in the meantime: {refusal}");
@@ -265,12 +265,12 @@ impl Queue {
         }
     }
 
-    /// The distinct causes of the writes that currently fail.
+    /// The distinct API errors of the status writes that are currently failing.
     pub(super) fn failures(&self) -> impl Iterator<Item = &Refusal> {
         self.faults.iter().map(|(refusal, _)| refusal)
     }
 
-    /// The number of writes in progress and of those waiting.
+    /// The numbers of status writes that are (in flight, queued).
     pub(super) fn left(&self) -> (usize, usize) {
         (self.flying, self.due.len())
     }

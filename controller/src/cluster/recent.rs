@@ -1,7 +1,7 @@
 //! Tracks recently assigned VIPs. A Service is moved off a VIP that conflicts with a LAN host only while the VIP is recent. Pure.
 //!
-//! Later, clients depend on the VIP. An apparent host is then more often MetalLB or a former member, and changing the VIP would do more
-//! harm than waiting.
+//! Later, clients depend on the VIP. An apparent host is then more often MetalLB or a former ferrolb node, and changing the VIP would do
+//! more harm than waiting.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;

@@ -12,11 +12,11 @@ use super::problem_board::ProblemSlot;
 use super::verdict::{NAME, Verdict};
 use super::writer::Writer;
 
-/// The time between two rounds of writes. Many Services that are created at once cost one write of each pool.
+/// The minimum interval between IPAddressPool status updates, so that a burst of new Services costs one write per pool.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before retrying a failed status write.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// How often the statuses are read back, to detect outside edits and deletions.
+/// How often the IPAddressPool and ConfigurationState statuses are read back, to detect outside edits and deletions.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Keeps the IPAddressPool statuses equal to `wanted`, forever. Writes every pool once at startup, because its current status is unknown.

@@ -15,11 +15,11 @@ use serde_json::json;
 pub const REPORT: &str = "ferrolb.io/report";
 
 const MAX_PROBLEMS: usize = 32;
-/// The limit for all problems together. Every renewal stores the whole Lease in etcd.
+/// The size limit of the problem report annotation. Every renewal stores the whole Lease in etcd.
 const MAX_BYTES: usize = 16 << 10;
 const MAX_TEXT_CHARS: usize = 1000;
 
-/// A problem reduced to text, so that any version can show it.
+/// A problem reduced to text, so that any ferrolb version can show it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReportedProblem {
     /// The affected object or component.
@@ -75,7 +75,7 @@ impl From<ReportedProblem> for Problem {
     }
 }
 
-/// The value of the annotation, or `None` without problems. If not all problems fit, a last item counts the rest.
+/// Encodes the `REPORT` Lease annotation, or returns `None` if there are no problems. If not all problems fit, a last item counts the rest.
 pub fn encode_report(problems: &[Problem]) -> Option<String> {
     // Interleave the problem kinds, so that a thousand broken Services cannot hide a broken node.
     let mut turns = BTreeMap::new();

@@ -46,7 +46,7 @@ pub struct Reports {
 }
 
 impl Default for Reports {
-    /// Channels that never deliver a report.
+    /// Creates inputs that never report an IP conflict or a misplaced object.
     fn default() -> Self {
         Self {
             found: watch::Sender::default().subscribe(),
@@ -55,9 +55,8 @@ impl Default for Reports {
     }
 }
 
-/// Runs until `stop` is ready or the source ends.
-/// It then begins no further write. Writes in progress and events have 3 s to finish; those that have not may or may not have
-/// arrived. Waiting writes are abandoned: the next controller derives them from the Services.
+/// Runs the controller until `stop` resolves or `source` ends. In-flight status writes and events then get 3 s to finish, after which their
+/// outcome is unknown. Queued writes are dropped, because the next leader recomputes them from the Services.
 pub async fn run<S: Source, W: Writer>(
     source: S,
     writer: &W,
@@ -199,7 +198,7 @@ fn send(to: &mpsc::Sender<Event>, events: impl IntoIterator<Item = Event>) {
     }
 }
 
-/// Waits for the next report.
+/// Waits for the channel's next value. Never returns once the sender is dropped.
 async fn next_report<T: Clone>(report: &mut watch::Receiver<T>) -> T {
     match report.changed().await {
         Ok(()) => report.borrow_and_update().clone(),
@@ -212,7 +211,7 @@ fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// Sends events one at a time.
+/// Publishes the queued Kubernetes events one at a time.
 async fn report_all<W: Writer>(writer: &W, mut events: mpsc::Receiver<Event>) {
     let mut failing = false;
     while let Some(event) = events.recv().await {

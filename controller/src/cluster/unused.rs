@@ -11,7 +11,7 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client, ResourceExt};
 use tokio::sync::watch;
 
-/// The kinds that are read from one namespace only, with their API versions.
+/// The MetalLB kinds that are read from one namespace only, with their API versions.
 const KINDS: [(Kind, &str); 4] = [
     (Kind::IpAddressPool, "v1beta1"),
     (Kind::L2Advertisement, "v1beta1"),

@@ -12,9 +12,9 @@ use super::event::Event;
 use super::pool_status::PoolStatus;
 use super::verdict::Verdict;
 
-/// Writes to an API server.
+/// Writes the controller's statuses and events to an API server.
 pub trait Writer: Sync {
-    /// Sets a Service's addresses and their pool. All or nothing is written.
+    /// Atomically sets a Service's load-balancer IPs and its pool annotation.
     fn assign(&self, write: &Write) -> impl Future<Output = Result<(), Refusal>> + Send;
 
     /// Sets the status of an IPAddressPool.
@@ -27,16 +27,16 @@ pub trait Writer: Sync {
     /// Sets the status of the ConfigurationState, and creates it if it is missing.
     fn verdict(&self, verdict: &Verdict) -> impl Future<Output = Result<(), Refusal>> + Send;
 
-    /// Whether the ConfigurationState exists and shows this verdict.
+    /// Whether the ConfigurationState exists and its status matches `verdict`.
     fn shows_verdict(
         &self,
         verdict: &Verdict,
     ) -> impl Future<Output = Result<bool, Refusal>> + Send;
 
-    /// Reads the counts in each IPAddressPool's status, as in [`PoolStatus::counts`]. Skips pools with a missing count.
+    /// Reads the IP counts in each IPAddressPool's status, as in [`PoolStatus::counts`]. Skips pools with a missing count.
     fn counts(&self)
     -> impl Future<Output = Result<BTreeMap<ObjectKey, [i64; 4]>, Refusal>> + Send;
 
-    /// Sends an event.
+    /// Publishes a Kubernetes event.
     fn event(&self, event: &Event) -> impl Future<Output = Result<(), Refusal>> + Send;
 }

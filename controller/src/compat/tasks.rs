@@ -1,4 +1,4 @@
-//! The controller's background tasks, without a report of their failures.
+//! Compatibility wrappers for the controller's background tasks, which log failures but do not report them in the Lease.
 
 use kube::Client;
 use tokio::sync::watch;
@@ -7,12 +7,12 @@ use crate::cluster::lease::ReportedOwners;
 use crate::cluster::problem_board::ProblemSlot;
 use crate::cluster::{key, lease};
 
-/// Keeps the Secret in existence. It never returns.
+/// Creates the Secret with the agents' shared key whenever it is missing. Never returns.
 pub async fn keep(client: &Client, namespace: &str, name: &str) {
     key::maintain(client, namespace, name, ProblemSlot::default()).await;
 }
 
-/// Follows the Leases in a namespace. It returns only when the receiver is gone.
+/// Polls the agents' Leases and sends the reported IP conflicts to `tell`, until its receivers are dropped.
 pub async fn follow(client: Client, namespace: String, tell: watch::Sender<ReportedOwners>) {
     lease::poll(client, namespace, tell, ProblemSlot::default()).await;
 }

@@ -44,7 +44,7 @@ impl Definitions {
             field: format!("data.config.address-pools[{i}].addresses"),
             pool: Arc::new(pool.clone()),
         });
-        // Pools that could not be read keep their earlier form, unless the source already kept it.
+        // An invalid pool keeps its previous definition, unless `config.pools` already includes one.
         let before = self.0.get(&object).into_iter().flatten();
         let lost = |d: &&Definition| {
             let name = d.pool.key.name();

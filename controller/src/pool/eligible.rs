@@ -14,7 +14,7 @@ use super::Pools;
 pub struct Namespaces(BTreeMap<String, Labels>);
 
 impl Namespaces {
-    /// Records the labels of a namespace, or that it is gone. Returns whether that changed something.
+    /// Sets a namespace's labels; `None` removes the namespace. Returns true if the stored labels changed.
     pub fn set(&mut self, name: &str, labels: Option<Labels>) -> bool {
         match labels {
             Some(labels) => self.0.insert(name.to_owned(), labels.clone()) != Some(labels),

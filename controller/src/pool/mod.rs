@@ -68,7 +68,7 @@ impl Pools {
         self.by_name.is_empty()
     }
 
-    /// The pool of that name.
+    /// The active pool named `name`.
     pub fn get(&self, name: &str) -> Option<&IpAddressPool> {
         self.by_name.get(name).map(|d| &*d.pool)
     }
@@ -108,7 +108,7 @@ impl Pools {
         (ip <= *last).then(|| self.get(name)).flatten()
     }
 
-    /// The last address of the range of a pool that contains this address.
+    /// The last IP of the pool range that contains `ip`.
     pub(crate) fn end_of_range(&self, ip: IpAddr) -> Option<IpAddr> {
         let (_, (last, _)) = self.by_start.range(..=ip).next_back()?;
         (ip <= *last).then_some(*last)
@@ -256,7 +256,7 @@ impl Pools {
             };
             next.refused.push(Arc::clone(&definition.pool));
             if problems.len() > list::MAX_PROBLEMS {
-                // A megabyte of text may hold tens of thousands of pools.
+                // Cap the reported problems: a 1 MiB ConfigMap can define tens of thousands of pools.
                 continue;
             }
             let (kind, key) = definition.object.clone();

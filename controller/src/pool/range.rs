@@ -1,4 +1,4 @@
-//! Sets of addresses stored as runs, so that the lowest free address of a pool is found without walking the pool.
+//! IP sets stored as contiguous ranges, so that the lowest free address of a pool is found without walking the pool.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -47,7 +47,7 @@ pub fn size(first: IpAddr, last: IpAddr) -> u128 {
 
 /// Counts the IPs from `first` to `last` that [`is_buggy`] rejects.
 pub fn buggy(first: IpAddr, last: IpAddr) -> u128 {
-    // Of every 256 addresses, the first one and the last one.
+    // `avoidBuggyIPs` excludes two IPs per /24: the ones that end in 0 and 255.
     let before = |end: u128| end / 256 * 2 + u128::from(!end.is_multiple_of(256));
     match first {
         IpAddr::V4(_) => before(ip_bits(last) + 1) - before(ip_bits(first)),
@@ -55,10 +55,10 @@ pub fn buggy(first: IpAddr, last: IpAddr) -> u128 {
     }
 }
 
-/// A set of addresses, stored as maximal runs. Every operation is logarithmic in the number of runs.
+/// A set of IPs, stored as maximal contiguous ranges (runs). Every operation is logarithmic in the number of runs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Runs {
-    /// First address of a run -> its last.
+    /// Maps the first IP of each contiguous range to its last IP.
     runs: BTreeMap<IpAddr, IpAddr>,
 }
 
@@ -84,7 +84,7 @@ impl Runs {
         runs.map(|(start, end)| size(start, end)).sum()
     }
 
-    /// The first and the last address of each run from `first` to `last`.
+    /// The set's contiguous IP ranges, clipped to `first..=last`, as (first IP, last IP).
     pub fn within(&self, first: IpAddr, last: IpAddr) -> impl Iterator<Item = (IpAddr, IpAddr)> {
         let before = self.run_of(first).map(|(start, _)| start);
         let runs = self.runs.range(before.unwrap_or(first)..=last);

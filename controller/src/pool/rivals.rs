@@ -10,7 +10,7 @@ use super::definition::Definition;
 
 /// If both a ConfigMap and IPAddressPools define pools, returns the oldest pool of the kind that wins.
 ///
-/// In a cluster that is the kind with the oldest object, so the controller and all nodes agree whenever they started. Manifests in a
+/// In a cluster, the kind with the oldest object wins, so the controller and all nodes agree whenever they started. Manifests in a
 /// directory have no creation time, so the active kind wins, or else the kind that Services have their VIPs from. If nothing else decides,
 /// the ConfigMap wins, because it comes first in every migration.
 pub(super) fn prevailing<'a>(

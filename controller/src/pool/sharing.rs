@@ -11,7 +11,7 @@ use ferrolb_api::view::{Protocol, Service};
 /// A Service's sharing terms: the key and ports that determine whether it may share a VIP.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Terms {
-    /// `allow-shared-ip`, if not empty.
+    /// The Service's sharing key (`metallb.io/allow-shared-ip`), if not empty.
     pub key: Option<String>,
     /// The ports that the Service occupies on the VIP.
     pub ports: BTreeSet<(Protocol, u16)>,
@@ -35,7 +35,7 @@ impl Terms {
         Some(Sharing::parse(Some(self.key.as_ref()?)).key)
     }
 
-    /// Why Services with these terms may not share a VIP, or `None` if they may.
+    /// Why Services with these sharing keys and ports may not share a VIP, or `None` if they may.
     pub fn clash(&self, other: &Self) -> Option<Reason> {
         let [ours, theirs] = [self, other].map(|terms| Sharing::parse(terms.key.as_deref()));
         if !(ours.admits(&theirs) && theirs.admits(&ours)) {
@@ -47,8 +47,8 @@ impl Terms {
         }
     }
 
-    /// A number that changes when the terms do; never 0. It is FNV-1a because it is stored on disk, so it must never depend on
-    /// the version of a library.
+    /// A nonzero hash of the sharing key and ports. Uses FNV-1a, because the hash is stored on disk and must not depend on a library
+    /// version.
     pub fn fingerprint(&self) -> u64 {
         let mut bytes = self.key.clone().unwrap_or_default().into_bytes();
         // A terminator that never occurs in UTF-8.

@@ -16,7 +16,7 @@ use super::Pools;
 use super::definition::Definition;
 use super::eligible::{asks_only_for, by_name};
 
-/// The label with the name of a node. A node without a Node object has no other one.
+/// The hostname label, which is the only label of a node without a Node object.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// One warning for each pool that contains IPs in use elsewhere, such as node or gateway IPs.
@@ -25,8 +25,8 @@ pub(crate) fn owned_addresses(pools: &Pools, ownership: &Ownership) -> Vec<Probl
     definitions.filter_map(|d| warning(d, ownership)).collect()
 }
 
-/// The warnings about pools that no advertisement selects. The legacy ConfigMap advertises its own pools, and a node IP lent to a pool
-/// needs no announcement.
+/// The warnings about pools that no advertisement selects. The legacy ConfigMap advertises its own pools, and a node IP used as a VIP needs
+/// no announcement.
 pub(crate) fn unadvertised<'a>(
     pools: &'a Pools,
     advertisements: &'a BTreeMap<ObjectKey, Arc<L2Advertisement>>,
@@ -109,8 +109,8 @@ pub(crate) fn unknown_pools(
     })
 }
 
-/// The other owners of IPs in `range`. Network and broadcast addresses are skipped unless the range is a single IP: ranges are often whole
-/// subnets, and nobody expects to get those two.
+/// The nodes, hosts and other users of IPs in `range`. Network and broadcast addresses are skipped unless the range is a single IP: ranges
+/// are often whole subnets, and nobody expects to get those two.
 fn owners(range: &AddressRange, ownership: &Ownership) -> impl Iterator<Item = (Place, Owner)> {
     let several = range.first != range.last;
     let is_end = |owner: &Owner| matches!(owner, Owner::Network(_) | Owner::Broadcast(_));

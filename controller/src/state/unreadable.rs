@@ -52,7 +52,7 @@ impl UnreadablePool {
                 earlier = false;
                 format!("{subject} is not supported: write an IPAddressPool instead")
             }
-            // A ConfigMap that is not read. The text says where its content belongs.
+            // An ignored ConfigMap: `text` already explains where to move its configuration.
             (Consequence::Nothing, Some(Kind::LegacyConfig), Cause::Invalid { text }) => {
                 format!("{subject} {text}")
             }
@@ -62,7 +62,7 @@ impl UnreadablePool {
     }
 }
 
-/// The unreadable parts of the input.
+/// The pools, Services and manifest files that could not be decoded.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Unreadable {
     /// The unreadable pools, by name.
@@ -102,7 +102,7 @@ impl Unreadable {
         &before - &self.services
     }
 
-    /// Records the unreadable pools of a ConfigMap, or that it is gone. Returns whether that is a change.
+    /// Records a legacy ConfigMap's unreadable pools; `None` means that it was deleted. Returns true if the list changed.
     pub(super) fn set_legacy(&mut self, config: &ObjectKey, pools: Option<&[String]>) -> bool {
         let before = match pools {
             Some(pools) => self.legacy.insert(config.clone(), pools.to_vec()),
@@ -119,7 +119,7 @@ impl Unreadable {
         self.services.contains(key)
     }
 
-    /// Whether the source reported a problem with a pool.
+    /// Whether any pool object could not be decoded.
     pub(super) fn has_pools(&self) -> bool {
         !self.pools.is_empty()
     }

@@ -49,7 +49,7 @@ pub enum AccessError {
         /// The error from loading the kubeconfig.
         error: Box<KubeconfigError>,
     },
-    /// The address is not a URL.
+    /// The API server address is not a URL.
     #[error("{0}: this is not a URL like https://192.0.2.1:6443")]
     Server(String),
     /// The HTTP or SOCKS proxy setting is invalid.
@@ -70,7 +70,7 @@ pub enum AccessError {
     },
 }
 
-/// A client and the server that it uses.
+/// A Kubernetes client and its API server's URL.
 #[derive(Clone)]
 pub struct Connection {
     /// The API client, which connects on its first request.
@@ -82,7 +82,7 @@ pub struct Connection {
 }
 
 impl Access {
-    /// Determines address and credentials; makes no request.
+    /// Builds a client from the API server URL and credentials, without making a request.
     pub async fn connect(&self) -> Result<Connection, AccessError> {
         let config = self.config().await?;
         let server = config.cluster_url.to_string();
@@ -262,7 +262,7 @@ pub(super) fn refused(status: &Status, right: &str) -> Refusal {
     }
 }
 
-/// Whether the uid in the request belongs to a different object.
+/// Whether the API server rejected the request's `metadata.uid`, as it does for a recreated object.
 fn names_another(status: &Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     causes.into_iter().any(|cause| cause.field == UID)

@@ -24,7 +24,7 @@ use super::requests::Requests;
 #[cfg(test)]
 mod tests;
 
-/// Time limits of a request.
+/// The timeouts for API server requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
     /// The longest wait for the next part of a response.
@@ -46,7 +46,7 @@ impl Default for Limits {
     }
 }
 
-/// Why a request was abandoned.
+/// The timeout that an API server request exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Late {
     /// No data arrived for this long.
@@ -61,7 +61,7 @@ pub(super) enum Late {
 }
 
 impl Late {
-    /// Finds a `Late` in the error's chain of sources.
+    /// Finds a request timeout in the error's chain of sources.
     pub(super) fn of(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         let chain = std::iter::successors(Some(error), |error| error.source());
         chain.into_iter().find_map(|e| e.downcast_ref().copied())
@@ -99,7 +99,7 @@ impl Limits {
             };
         }
         let asked = parameter(uri, "timeoutSeconds").and_then(|v| v.parse::<u32>().ok());
-        // A watch that requests no timeout gets the limit of an ordinary answer.
+        // A watch without `timeoutSeconds` uses the timeout of an ordinary response.
         let asked = asked.map_or(self.whole, |seconds| Duration::from_secs(seconds.into()));
         let whole = asked + self.grace;
         Deadline {
@@ -110,7 +110,7 @@ impl Limits {
     }
 }
 
-/// The layer that gives every request its deadline.
+/// The tower layer that adds timeouts to every API server request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Deadlines {
     limits: Limits,
@@ -136,7 +136,7 @@ impl<S> Layer<S> for Deadlines {
     }
 }
 
-/// The service that makes requests with a deadline.
+/// A tower service that enforces timeouts on the requests of `S`.
 #[derive(Debug)]
 pub(super) struct Bounded<S> {
     inner: S,
@@ -243,7 +243,7 @@ where
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<B::Data>, BoxError>>> {
         let this = &mut *self;
-        // Check the deadline here too: if data is always ready, the alarm is never polled.
+        // Check the deadline here too: if data is always ready, the timer is never polled.
         if Instant::now() >= this.deadline.end {
             return Poll::Ready(Some(Err(this.deadline.late.into())));
         }

@@ -25,25 +25,25 @@ use super::nodes::Watch;
 use super::watch::Resource;
 use crate::decode::Decoded;
 
-/// The environment variable with the endpoints to use at startup, as comma-separated `IP:PORT`.
+/// The environment variable with the API server endpoints to use at startup, as comma-separated `IP:PORT`.
 pub(super) const VARIABLE: &str = "FERROLB_API_SERVERS";
-/// The ConfigMap from whose key `endpoints` the kubelet fills `VARIABLE`.
+/// The ConfigMap whose `endpoints` key supplies the pods' `FERROLB_API_SERVERS` environment variable.
 const CONFIG_MAP: &str = "ferrolb-api-servers";
-/// The maximum number of current endpoints to use.
+/// The maximum number of current API server endpoints to use.
 const MAX_CURRENT: usize = 16;
-/// How many removed endpoints are kept. API servers leave the slice as a cluster shuts down, and the last one may not return. Three
-/// endpoints include a member of any quorum of five.
+/// How many removed API server endpoints are kept. API servers leave the EndpointSlice as a cluster shuts down, and the last one may not
+/// return. Three endpoints include a member of any quorum of five.
 const MAX_FORMER: usize = 2;
-/// How often an unchanged list is written. The controller cannot read the ConfigMap, which a reinstallation may have emptied.
+/// How often an unchanged API server list is rewritten. The controller cannot read the ConfigMap, which a reinstallation may have emptied.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(600);
-/// The pause after a failed write.
+/// The delay before retrying a failed update of the `ferrolb-api-servers` ConfigMap.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The API server endpoints that a process has learned.
 #[derive(Debug, Default)]
 pub(super) struct Endpoints {
     current: Vec<SocketAddr>,
-    /// The endpoints that have left the slice, latest first.
+    /// The API servers that have left the `default/kubernetes` EndpointSlice, latest first.
     former: Vec<SocketAddr>,
 }
 
@@ -67,14 +67,14 @@ impl Endpoints {
         self.current = current;
     }
 
-    /// All endpoints, in the order in which to try them. A random `offset` spreads the clients over the current endpoints.
+    /// All API server endpoints, in the order in which to try them. A random `offset` spreads the clients over the current endpoints.
     pub(super) fn ordered(&self, offset: usize) -> Vec<SocketAddr> {
         let (head, tail) = self.current.split_at(offset % self.current.len().max(1));
         [tail, head, &self.former].concat()
     }
 }
 
-/// The endpoints of this process.
+/// Locks the process-wide list of API server endpoints.
 pub(super) fn known() -> MutexGuard<'static, Endpoints> {
     static KNOWN: LazyLock<Mutex<Endpoints>> =
         LazyLock::new(|| Endpoints::parse(&std::env::var(VARIABLE).unwrap_or_default()).into());
@@ -86,7 +86,7 @@ pub fn knows_api_servers() -> bool {
     !known().current.is_empty()
 }
 
-/// Records the endpoints if `event` is about the slice `default/kubernetes`. Returns whether it had any ready endpoint.
+/// Records the API server endpoints if `event` is about the EndpointSlice `default/kubernetes`. Returns true if any of them is ready.
 pub(super) fn learn(event: &WatchEvent) -> bool {
     if let WatchEvent::Listed(key, decoded) | WatchEvent::Applied(key, decoded) = event
         && (key.namespace(), key.name()) == ("default", "kubernetes")

@@ -24,7 +24,7 @@ use tracing::warn;
 use self::position::{History, Position};
 use super::deadline::parameter;
 
-/// The timeout that a watch requests.
+/// The `timeoutSeconds` of each watch request.
 const WATCH_SECONDS: u32 = 120;
 /// A watch that is silent for this long is restarted.
 const IDLE_LIMIT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
@@ -66,7 +66,7 @@ impl WatchGroup {
     }
 }
 
-/// Whether a request is a list of one object, such as the verification of a position.
+/// Whether a request is a `limit=1` list, which a watch uses to check for an etcd restore.
 pub(super) fn is_verification(uri: &http::Uri) -> bool {
     parameter(uri, "limit") == Some("1")
 }
@@ -85,9 +85,9 @@ enum State<K> {
 
 struct Connection<K> {
     events: BoxStream<'static, kube::Result<WatchEvent<K>>>,
-    /// The earliest time at which the server ends the watch regularly.
+    /// The earliest time at which the API server ends the watch because of `timeoutSeconds`.
     expires: Instant,
-    /// Whether the last item was an event or a bookmark.
+    /// Whether the watch last received an event or a bookmark, rather than an error.
     is_healthy: bool,
 }
 
@@ -233,7 +233,7 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + 'static> Watcher<K>
     }
 }
 
-/// The step that follows a request to resume a watch.
+/// Maps the result of resuming a watch to the next state. HTTP 410 relists, and other errors check for an etcd restore.
 fn resumed<K>(result: kube::Result<State<K>>) -> Step<K> {
     let error = match result {
         Ok(state) => return (None, state),

@@ -20,13 +20,13 @@ use ferrolb_api::refusal::Refusal;
 
 use crate::decode::{Decoded, FieldError};
 
-/// After this many errors, an agent starts without a kind in the pool namespace. A CRD whose conversion webhook is gone fails forever.
+/// After this many list errors for a MetalLB kind, an agent starts without that kind. A CRD whose conversion webhook is gone fails forever.
 const MAX_POOL_FAILURES: usize = 5;
 
 /// One event of a watch.
 #[derive(Debug)]
 pub(super) enum WatchEvent {
-    /// A complete list begins.
+    /// A full list or relist of the watched kind begins.
     ListBegins,
     /// An object in the list that is in progress.
     Listed(ObjectKey, Box<Decoded>),
@@ -50,10 +50,10 @@ struct Watch {
     known: BTreeMap<ObjectKey, Object>,
     /// The keys in `known` whose objects could be only partly decoded.
     partial: BTreeSet<ObjectKey>,
-    /// The list that is currently being received.
+    /// The objects received so far in the current list or relist.
     list: Option<BTreeMap<ObjectKey, Box<Decoded>>>,
     ready: bool,
-    /// The errors that count towards `MAX_POOL_FAILURES`.
+    /// The number of watch errors that count towards `MAX_POOL_FAILURES`.
     failures: usize,
     /// The watch's current error, if it is failing.
     fault: Option<Refusal>,
@@ -64,7 +64,7 @@ struct Watch {
 #[derive(Debug)]
 pub(super) struct Merge {
     watches: Vec<Watch>,
-    /// Keyed by identity, so that the last of several changes to an object wins.
+    /// Undelivered object changes, where `None` is a deletion. The last change to an object wins.
     pending: BTreeMap<(Kind, ObjectKey), Option<Object>>,
     problems_changed: bool,
     began: bool,
@@ -93,14 +93,15 @@ impl Merge {
         }
     }
 
-    /// Makes the first batch wait for unreadable pools, which an allocator would mistake for deleted ones.
+    /// Makes the first batch wait until pools can be listed, because the allocator would treat unlisted pools as deleted.
     pub(super) fn require_pools(&mut self) {
         self.requires_pools = true;
     }
 
     /// Applies an event from the watch at index `number`.
     pub(super) fn hear(&mut self, number: usize, news: WatchEvent) {
-        // A starting API server forbids everything until it has loaded the roles, so a refusal counts only after the Services are listed.
+        // A starting API server forbids everything until it has loaded the RBAC roles, so an error counts only after the Services are
+        // listed.
         let has_services = |w: &Watch| w.kind == Kind::Service && w.ready;
         let may_skip_pools = !self.requires_pools && self.watches.iter().any(has_services);
         let Some(watch) = self.watches.get_mut(number) else {
@@ -163,7 +164,7 @@ impl Merge {
             watch.kind == Kind::BgpPeer && had_objects == watch.known.is_empty();
     }
 
-    /// The batch to deliver now, if any. The first batch is complete, and is delivered even if it is empty.
+    /// Takes the pending object changes, if any. The first batch holds all objects, and is delivered even if it is empty.
     pub(super) fn take(&mut self) -> Option<Batch> {
         if !self.watches.iter().all(|w| w.ready) {
             return None;
@@ -184,7 +185,7 @@ impl Merge {
         })
     }
 
-    /// Why the first batch is not ready: one message per cause, with the affected kinds.
+    /// Why the initial sync is incomplete: one message per cause, with the affected kinds.
     pub(super) fn waits_for(&self) -> Vec<String> {
         let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for watch in self.watches.iter().filter(|w| !w.ready) {
@@ -200,7 +201,7 @@ impl Merge {
             .collect()
     }
 
-    /// A message for each watch that blocks the first batch because of credentials or RBAC.
+    /// A message for each watch that blocks the initial sync because of credentials or RBAC.
     pub(super) fn refusals(&self) -> Vec<String> {
         let waiting = self.watches.iter().filter(|w| !w.ready);
         let refused = waiting.filter_map(|w| match &w.fault {
@@ -210,7 +211,7 @@ impl Merge {
         refused.collect()
     }
 
-    /// Whether only credential or RBAC errors block the first batch.
+    /// Whether only credential or RBAC errors block the initial sync.
     pub(super) fn is_refused(&self) -> bool {
         let waiting = self.watches.iter().filter(|w| !w.ready).count();
         waiting > 0 && waiting == self.refusals().len()

@@ -52,7 +52,7 @@ pub struct Right {
     pub name: Option<String>,
 }
 
-/// The minimal RBAC permissions for a source with these settings.
+/// The minimal RBAC permissions for the watches that `settings` selects.
 pub fn rights(settings: &Settings) -> Vec<Right> {
     let resources = watch::resources(settings);
     resources.iter().map(watch::Resource::right).collect()
@@ -62,7 +62,7 @@ pub fn rights(settings: &Settings) -> Vec<Right> {
 const QUEUE_CAPACITY: usize = 1024;
 /// The maximum number of queued watch messages to merge into one batch.
 const MAX_MESSAGES_PER_BATCH: usize = 10_000;
-/// How often the source logs what the first batch is waiting for.
+/// How often to log why the initial sync is incomplete.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A source that lists and watches the Kubernetes API.
@@ -74,22 +74,22 @@ pub struct ClusterSource {
     news: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
     began: bool,
     told: Option<Vec<String>>,
-    /// When to next log why the first batch is not ready. An absolute time, so that repeated watch errors cannot postpone the message.
+    /// When to next log why the initial sync is incomplete. An absolute time, so that repeated watch errors cannot postpone the message.
     log_wait_at: Instant,
     /// The watch tasks, which are aborted when the source is dropped.
     _watches: JoinSet<()>,
 }
 
 impl ClusterSource {
-    /// Starts watching. Needs a tokio runtime.
+    /// Starts one API watch per kind. Needs a tokio runtime.
     pub fn new(client: &Client, settings: &Settings) -> Self {
         let mut source = Self::of_agent(client, settings, None);
         source.merge.require_pools();
         source
     }
 
-    /// Like `new`, for an agent, which in a large cluster follows a digest instead of watching all [`nodes`]. The first batch does
-    /// not wait for MetalLB objects that the API server refuses to list, because ClusterIPs do not depend on them.
+    /// Like `new`, for an agent, which in a large cluster follows the controller's Node digest instead of watching all [`nodes`]. The first
+    /// batch does not wait for MetalLB objects that the API server refuses to list, because ClusterIPs do not depend on them.
     pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
         let (tell, news) = mpsc::channel(QUEUE_CAPACITY);
         let mut watches = JoinSet::new();
@@ -116,13 +116,13 @@ impl ClusterSource {
         }
     }
 
-    /// A message for each watch that blocks the first batch because of credentials or RBAC. [`next`](Source::next)
-    /// waits until access is granted.
+    /// A message for each watch that blocks the initial sync because of credentials or RBAC. [`next`](Source::next) waits until access is
+    /// granted.
     pub fn refusals(&self) -> Vec<String> {
         self.merge.refusals()
     }
 
-    /// Whether only credential or RBAC errors block the first batch.
+    /// Whether only credential or RBAC errors block the initial sync.
     #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         self.merge.is_refused()

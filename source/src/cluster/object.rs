@@ -1,5 +1,5 @@
-//! Decodes watched objects during deserialization, so that a list page is held only as slim views. Kinds that [`served`] does not handle
-//! are first parsed into a JSON tree, without the API server's bookkeeping fields.
+//! Decodes watched objects during deserialization, so that a list page is held only as ferrolb's compact types. Kinds that [`served`] does
+//! not handle are first parsed into a JSON tree, without the API server's bookkeeping fields.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Decoder {
         DECODER.scope(self, requests).await
     }
 
-    /// Decodes a JSON object of this decoder's kind into its view.
+    /// Decodes a JSON object of this decoder's kind into ferrolb's compact type.
     fn decode(&self, mut object: JsonObject) -> Served {
         let (key, version) = (object.key.clone(), object.version.take());
         let tree = object.tree(&self.resource);
@@ -90,7 +90,7 @@ struct Metadata {
     deletion_timestamp: Value,
 }
 
-/// An object of the kind whose [`Decoder`] is in scope.
+/// A watched Kubernetes object, decoded during deserialization by the task-local [`Decoder`].
 #[derive(Debug, Clone)]
 pub(super) struct Watched {
     /// Only the name, namespace and resourceVersion, which a watch needs to resume.
@@ -138,7 +138,7 @@ pub(super) struct JsonObject {
 }
 
 impl JsonObject {
-    /// The tree that [`crate::decode`] reads. Items of a list do not contain their kind, so it is added.
+    /// The JSON tree that [`crate::decode`] reads. Items of a list do not contain their kind, so it is added.
     pub(super) fn tree(mut self, resource: &ApiResource) -> Value {
         if let Some(fields) = self.value.as_object_mut() {
             fields.insert("kind".into(), resource.kind.clone().into());
@@ -154,7 +154,7 @@ impl<'de> Deserialize<'de> for JsonObject {
     }
 }
 
-/// Builds the tree in one pass. `#[serde(flatten)]` would build it twice.
+/// A serde visitor that builds an object's JSON tree in one pass. `#[serde(flatten)]` would build it twice.
 struct Fields;
 
 impl<'de> Visitor<'de> for Fields {

@@ -43,7 +43,7 @@ impl Requests {
         self.made.get_or_create(&labels).inc();
     }
 
-    /// Registers the metric.
+    /// Registers the `rest_client_requests` metric.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "rest_client_requests",

@@ -58,7 +58,8 @@ pub(super) fn client(
     let others = Builder::new(TokioExecutor::new()).build(connector(dialer));
     let send_once = move |request: Request<Body>| {
         debug!(method = %request.method(), uri = %request.uri(), "request");
-        // A verification must reach the same server as its watch, and must not wait on an idle connection to a dead server.
+        // A check for an etcd restore must reach the same API server as its watch, and must not wait on an idle connection to a dead
+        // server.
         if is_watch(request.uri()) || is_verification(request.uri()) {
             watches.request(request)
         } else {

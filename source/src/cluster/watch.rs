@@ -46,7 +46,7 @@ impl Default for Settings {
     }
 }
 
-/// One kind to watch.
+/// A Kubernetes kind to watch, with its namespace, selectors and decoder.
 #[derive(Debug, Clone)]
 pub(super) struct Resource {
     kind: Kind,
@@ -89,7 +89,7 @@ pub(super) fn resources(settings: &Settings) -> Vec<Resource> {
     };
     // The slices of headless Services are included: they show which IPs belong to pods, and where the other agents run.
     let mut slices = global(Kind::EndpointSlice, DISCOVERY, "EndpointSlice");
-    // A slice without this label is valid, and is for other readers, such as those of multi-cluster Services.
+    // EndpointSlices without `kubernetes.io/service-name` are valid, but serve other consumers, such as multi-cluster Services.
     slices.config = slices.config.labels(crate::decode::endpoints::SERVICE_NAME);
     let mut all = vec![
         global(Kind::Service, CORE, "Service"),
@@ -144,10 +144,10 @@ const BGP_PAUSE: Duration = Duration::from_secs(20);
 /// maximum backoff plus the connection timeout.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(25);
 
-/// How many objects of a list are sent together. Each message may wake another thread.
+/// The maximum number of listed objects per channel message. Each message may wake another thread.
 const MAX_OBJECTS_PER_MESSAGE: usize = 256;
 
-/// Watches until the receiver is dropped.
+/// Watches `resource` and sends its events to `tell`, tagged with `number`, until the receiver is dropped.
 pub(super) async fn follow(
     client: Client,
     group: WatchGroup,
@@ -261,13 +261,13 @@ impl Resource {
         }
     }
 
-    /// The resource for all Nodes, which does not depend on `Settings`.
+    /// The watch target for all Nodes, which does not depend on `Settings`.
     pub(super) fn nodes() -> Self {
         let resource = api_resource(CORE, "Node");
         Self::new(Kind::Node, resource, &Settings::default())
     }
 
-    /// The resource for the EndpointSlice that the API servers maintain.
+    /// The watch target for the EndpointSlice `default/kubernetes`, which lists the API servers.
     pub(super) fn api_servers() -> Self {
         let resource = api_resource(DISCOVERY, "EndpointSlice");
         Self {

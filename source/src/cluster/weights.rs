@@ -29,7 +29,7 @@ pub(super) fn sift(decoded: Decoded) -> Decoded {
     }
 }
 
-/// The weighted Pods, and the slices as the API server has them.
+/// The Pods with a custom weight or grace period, and the unmodified EndpointSlices.
 #[derive(Debug, Default)]
 pub(super) struct Weights {
     pods: ByAddress<Pod>,
@@ -104,7 +104,7 @@ impl Weights {
     }
 }
 
-/// An object with addresses.
+/// A Pod or EndpointSlice that can be indexed by IP.
 trait Addressed {
     fn addresses(&self) -> impl Iterator<Item = IpAddr>;
 }

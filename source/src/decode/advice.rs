@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::{FieldError, foreign, subject, text};
 
-/// What to do with a document that is not a manifest, is not rendered yet, or holds settings that ferrolb does not read there.
+/// Advice for the user about a YAML document that is not a manifest, is not rendered yet, or holds settings that ferrolb does not read
+/// there.
 pub(super) fn of(value: &Value) -> Option<&'static str> {
     let (kind, json) = (text(value, "/kind").unwrap_or_default(), value.to_string());
     let mentions = |words: &[&str]| words.iter().any(|word| json.contains(word));
@@ -18,7 +19,7 @@ pub(super) fn of(value: &Value) -> Option<&'static str> {
         || has(&["/disable", "/tls-san", "/cluster-cidr", "/kube-proxy-arg"]);
     let is_kube_vip = kind == "ConfigMap" && is_relevant && mentions(&["\"cidr-", "\"range-"]);
     let is_foreign_pool = is_kube_vip || kind == "CiliumLoadBalancerIPPool";
-    // Other kinds, such as dashboards and alerts, have templates of their own.
+    // Report unrendered templates only in kinds that ferrolb reads. Dashboards and alerts legitimately contain `{{`.
     let is_read = kind == "Service" || mentions(&["metallb.io/v", "address-pools"]);
     Some(if value.pointer("/sops/mac").is_some() {
         "this file is encrypted with SOPS: use the output of `sops --decrypt FILE`"
@@ -45,7 +46,7 @@ pub(super) fn of(value: &Value) -> Option<&'static str> {
     })
 }
 
-/// Remarks on one document that are not errors. A document without a kind gets its advice in the decoder's error instead.
+/// Informational notes about one YAML document. A document without a kind gets its advice in the decoder's error instead.
 pub fn notes(value: &Value) -> impl Iterator<Item = Problem> {
     let advice = text(value, "/kind").and_then(|_| of(value));
     let advice = advice.map(|text| (FieldError::new("", text), Subject::Input));

@@ -20,7 +20,7 @@ use super::{FieldError, foreign};
 
 /// The maximum length of a requested IP list: two IPs in their longest form, a comma and some spaces.
 pub(super) const MAX_ADDRESS_LIST_BYTES: usize = 200;
-/// Kubernetes' limit for names.
+/// The maximum length of a Kubernetes object name.
 const MAX_NAME_BYTES: usize = 253;
 /// The maximum length of a sharing key, which is compared verbatim and sent to other nodes.
 pub(super) const MAX_SHARING_KEY_BYTES: usize = 1024;
@@ -29,7 +29,7 @@ const MAX_UNKNOWN_ANNOTATIONS: usize = 4;
 /// The maximum number of ignored annotations reported per Service. kube-vip defines fewer.
 const MAX_IGNORED_ANNOTATIONS: usize = 32;
 
-/// ferrolb's own annotations of a Service.
+/// The `ferrolb.io/` annotations that are valid on a Service.
 const OWN_NAMES: [&str; 2] = [SCHEDULER, FORWARDING];
 
 /// A Service's load-balancer request, decoded from its annotations and `spec.loadBalancerIP`.
@@ -56,7 +56,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     let pool = take("address-pool", MAX_NAME_BYTES);
     let key = take("allow-shared-ip", MAX_SHARING_KEY_BYTES);
     let list = take("loadBalancerIPs", MAX_ADDRESS_LIST_BYTES);
-    // This annotation requests nothing, so an invalid value does not invalidate the request.
+    // `ip-allocated-from-pool` requests nothing, so an invalid value does not invalidate the IP request.
     let from = find(map, ALLOCATED_FROM, MAX_NAME_BYTES).ok().flatten();
     request.allocated_from = from.map(|(_, v)| v.into());
     request.annotations.pool = pool.map(|(_, v)| v.to_owned());
@@ -153,7 +153,8 @@ pub(super) fn filled<'m>(map: &'m BTreeMap<String, String>, key: &str) -> Option
         .filter(|text| !text.is_empty())
 }
 
-/// Like `filled`, for the key `prefix` + `name`. Avoids allocating the key, because each object gets several lookups and most find nothing.
+/// The trimmed, non-empty value of annotation `prefix` + `name`. Avoids allocating the key, because each object gets several lookups and
+/// most find nothing.
 pub(super) fn prefixed<'m>(
     map: &'m BTreeMap<String, String>,
     prefix: &str,
@@ -328,7 +329,7 @@ fn find<'m>(
     first_of(map, &PREFIXES.map(|prefix| (prefix, name)), longest)
 }
 
-/// The field and value of the first of these annotations that is set. Each spelling is a prefix and a name.
+/// The field path and value of the first annotation in `spellings` (prefix, name) that is set. Fails above `longest` bytes.
 pub(super) fn first_of<'m>(
     map: &'m BTreeMap<String, String>,
     spellings: &[(&str, &str)],

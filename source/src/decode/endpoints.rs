@@ -114,7 +114,7 @@ pub(super) fn decode(raw: SliceJson, key: ObjectKey) -> Decoded {
     }
 }
 
-/// Converts an EndpointSlice to its view. Returns `None` for `addressType: FQDN`, which a proxy cannot use.
+/// Converts an EndpointSlice to ferrolb's compact type. Returns `None` for `addressType: FQDN`, which a proxy cannot use.
 fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>, FieldError> {
     let mut metadata = raw.metadata.unwrap_or_default();
     let labels = metadata.labels();

@@ -5,7 +5,7 @@ use super::FieldError;
 /// The maximum number of errors kept. Errors for a long list of invalid values would use many times the list's own memory.
 const MAX_ERRORS: usize = 100;
 
-/// The first errors of an object, in order.
+/// An object's field errors in order, up to `MAX_ERRORS`.
 #[derive(Debug, Default)]
 pub(super) struct Errors(Vec<FieldError>);
 

@@ -66,13 +66,13 @@ pub(super) fn add(
     Ok(())
 }
 
-/// The fix, if `key` is a Service annotation of kube-vip or Cilium that ferrolb ignores. The names are from
+/// Returns migration advice if `key` is a Service annotation of kube-vip or Cilium that ferrolb ignores. The names are from
 /// `pkg/kubevip/annotations.go` in kube-vip and `pkg/annotation/k8s.go` in Cilium.
 pub fn ignored_annotation(key: &str) -> Option<&'static str> {
     Some(match key.replace(CILIUM[1], CILIUM[0]).split_once('/')? {
         ("kube-vip.io", "loadbalancerIPs")
         | ("lbipam.cilium.io", "ips" | "sharing-key" | "sharing-cross-namespace") => return None,
-        // kube-vip records its own state in these.
+        // kube-vip records its own state in these annotations.
         ("kube-vip.io", "vipHost" | "egress-nftables-table") => return None,
         ("kube-vip.io", "active-endpoint" | "active-endpoint-ipv6") => return None,
         ("kube-vip.io", "egress") => "to send from the VIP, keep this Service on kube-vip",
@@ -88,13 +88,13 @@ pub fn ignored_annotation(key: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether an ignored annotation is for allocation or announcement. The others are for Cilium's proxy, which may run alongside ferrolb for
-/// good, so they are not a problem in the status.
+/// Whether an ignored annotation is for allocation or announcement. The others are for Cilium's proxy, which may run alongside ferrolb
+/// permanently, so `ferrolb status` does not report them.
 pub(super) fn is_for_load_balancer(key: &str) -> bool {
     key.starts_with(KUBE_VIP) || CILIUM.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// The warning for an ignored annotation.
+/// The warning for an ignored kube-vip or Cilium annotation.
 pub(super) fn warning(key: &str) -> Option<FieldError> {
     let message = format!("ferrolb ignores it: {}", ignored_annotation(key)?);
     let field = format!("metadata.annotations[{}]", shown(key));

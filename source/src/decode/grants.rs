@@ -35,7 +35,7 @@ pub(super) struct Grants {
     pub(super) notes: Errors,
 }
 
-/// Reads the annotations of a pool with these ranges.
+/// Decodes a pool's allocation restrictions from its annotations. Reserved IPs must be within `ranges`.
 pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) -> Grants {
     let mut grants = Grants::default();
     grants.notes.extend(unknown_own(

@@ -116,7 +116,7 @@ pub(crate) fn strings(map: Option<BTreeMap<String, Option<String>>>) -> BTreeMap
         .collect()
 }
 
-/// Deserializes a tree to its JSON form; errors contain the path of the field.
+/// Deserializes a JSON value into `T`; errors contain the path of the field.
 pub(crate) fn typed<'v, T: Deserialize<'v>>(value: &'v Value) -> Result<T, FieldError> {
     // Try without path tracking first: tracking copies every key, and almost all objects are valid.
     if let Ok(raw) = T::deserialize(value) {
@@ -250,7 +250,7 @@ pub(crate) fn port(field: impl Display, number: i64) -> Result<u16, FieldError> 
     }
 }
 
-/// A protocol; TCP if unset.
+/// Parses a port's `protocol`, which defaults to TCP.
 pub(crate) fn protocol(field: impl Display, text: Option<&str>) -> Result<Protocol, FieldError> {
     match text {
         None | Some("" | "TCP") => Ok(Protocol::Tcp),

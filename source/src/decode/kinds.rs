@@ -7,7 +7,7 @@ use ferrolb_api::quote::quoted;
 use super::FieldError;
 use ferrolb_api::near::{nearest, typo_of};
 
-/// The kind for a name in a group and version; `None` for kinds that are not read at all.
+/// Resolves an object's `kind` and `apiVersion`. Returns `None` for a kind that ferrolb ignores.
 pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError> {
     let Some((kind, group, version)) = named(name) else {
         return absent_kind(name, api_version);
@@ -65,7 +65,6 @@ fn is_familiar(group: &str) -> bool {
         || group.starts_with("metallb.")
 }
 
-/// The names of all kinds that are known.
 fn names() -> Vec<&'static str> {
     KINDS
         .iter()
@@ -74,7 +73,7 @@ fn names() -> Vec<&'static str> {
         .collect()
 }
 
-/// The kind with this name, its group and its version.
+/// Looks up a supported kind by name, with its API group and version.
 fn named(name: &str) -> Option<(Kind, &'static str, &'static str)> {
     Some(match name {
         "Service" => (Kind::Service, "", "v1"),

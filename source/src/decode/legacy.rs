@@ -19,7 +19,7 @@ use crate::yaml;
 
 mod bgp;
 
-/// Name of the ConfigMap, and the key in it.
+/// The name of MetalLB's legacy ConfigMap, which is also its data key.
 const NAME: &str = "config";
 const FIELD: &str = "data.config";
 /// The maximum length of a legacy pool name, which need not be a valid Kubernetes object name.
@@ -62,7 +62,7 @@ struct Pool {
     bgp_advertisements: Option<Vec<Value>>,
 }
 
-/// Decodes the ConfigMap; `None` if it is not MetalLB's.
+/// Decodes MetalLB's legacy ConfigMap. Returns `None` for any other ConfigMap.
 pub(super) fn decode(
     value: &Value,
     key: ObjectKey,
@@ -122,7 +122,7 @@ pub(super) fn elsewhere(value: &Value, key: &ObjectKey, namespace: &str) -> Opti
     })
 }
 
-/// Parses the text under the `config` key.
+/// Parses the YAML under the `config` key of MetalLB's legacy ConfigMap. Also returns non-fatal errors.
 pub(crate) fn parse(
     text: &str,
     key: ObjectKey,
@@ -138,7 +138,7 @@ pub(crate) fn parse(
     if config.address_pools.is_none()
         && let Some(error) = unknown
     {
-        // The pools may be under a misspelt name.
+        // The unknown field may be a misspelt `address-pools`, so reject the ConfigMap rather than drop all pools.
         return Err(error);
     }
     let mut notes = Errors::default();

@@ -1,4 +1,4 @@
-//! Converts a tree of values, from YAML or JSON, to the views.
+//! Decodes parsed YAML or JSON into views: ferrolb's compact types for Kubernetes objects.
 //!
 //! Each kind has a module with its slim serde form and the conversion to a view. A wrong type, an unknown enum value or
 //! an out-of-range number is an error with the field's path. Unused fields are ignored. An error discards as little of
@@ -89,7 +89,7 @@ impl FieldError {
         self
     }
 
-    /// The consequence of this secondary error: `main`, that of the object's main error, if this error has a fallback,
+    /// The effect to report for a secondary field error: `main` (the effect of the object's first error) if the field has a fallback value,
     /// and otherwise `Partial`.
     pub(crate) fn beside(&self, main: Consequence) -> Consequence {
         match self.until {
@@ -98,7 +98,7 @@ impl FieldError {
         }
     }
 
-    /// Converts the error to a problem.
+    /// Converts this field error into a problem report about `subject`.
     pub(crate) fn problem(self, subject: Subject, consequence: Consequence) -> Problem {
         let cause = Cause::Invalid { text: self.message };
         let mut problem = Problem::new(subject, cause);
@@ -158,7 +158,7 @@ pub fn subject(value: &Value, default_namespace: &str) -> Subject {
     Subject::Other { title }
 }
 
-/// Where MetalLB 0.9 keeps its configuration by default.
+/// The default namespace of MetalLB's configuration.
 pub const METALLB_NAMESPACE: &str = "metallb-system";
 
 /// Decodes one object. Namespaced objects without a namespace are placed in `default_namespace`.

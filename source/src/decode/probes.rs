@@ -93,7 +93,7 @@ pub(super) fn only_in_a_folder() -> FieldError {
     )
 }
 
-/// Adds the probes to the object that `value` was decoded to.
+/// Decodes the readiness probes in the raw manifest `value`, and adds them to the `decoded` Pod or EndpointSlice.
 pub(crate) fn add(decoded: Decoded, value: &Value) -> Decoded {
     let (mut object, error, mut notes) = match decoded {
         Decoded::Good(object, notes) => (object, None, notes),
@@ -185,7 +185,8 @@ fn whole_number(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// Decodes a probe, whose host may be empty. `named` resolves a port's name. `None`: only a kubelet could run the probe.
+/// Decodes a readiness probe, whose host may be empty. `named` resolves a port's name. Returns `None` if only a kubelet could run the
+/// probe.
 fn read(
     value: &Value,
     named: impl Fn(&str) -> Option<i64>,
@@ -228,7 +229,7 @@ fn read(
         notes.push(FieldError::new("", text));
         return Ok(None);
     }
-    // 0 stands for the default.
+    // As in Kubernetes, 0 selects the default for a probe's timings and thresholds.
     let [delay, period, timeout, successes, failures, _] = NUMBERS.map(|name| match &value[name] {
         Value::Null => Ok(None),
         number => whole_number(number)

@@ -27,7 +27,7 @@ use super::errors::Errors;
 use super::json::{ip, net, one_of, typed};
 use super::{FieldError, Parts, duration};
 
-/// The warning for a valid `mode` other than ipvs.
+/// The warning for a valid kube-proxy `mode` other than ipvs.
 pub(crate) const ANOTHER_MODE: &str = "does not choose the datapath, which is IPVS by default: use --proxy nftables or --proxy auto, or \
                                        write ipvs, unless kube-proxy reads this file too";
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer};
 use super::json::{Metadata, ObjectJson, check_name};
 use super::{Decoded, endpoints, service};
 
-/// An object from an API server.
+/// A decoded object from the API server, with its key and resourceVersion.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Served {
     pub(crate) key: ObjectKey,
@@ -22,7 +22,7 @@ pub(crate) struct Served {
     pub(crate) decoded: Decoded,
 }
 
-/// Reads a Service, and records who wrote its status.
+/// Deserializes a Service, and records the field manager that wrote its status.
 pub(crate) fn service<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Error> {
     let mut raw = ObjectJson::deserialize(from)?;
     let identity = identity(raw.metadata.as_ref());
@@ -43,7 +43,7 @@ pub(crate) fn slice<'de, D: Deserializer<'de>>(from: D) -> Result<Served, D::Err
     Ok(served(identity, |key| endpoints::decode(raw, key)))
 }
 
-/// Key and resource version.
+/// An object's namespace and name, and its resourceVersion.
 type Identity = (ObjectKey, Option<String>);
 
 fn identity(metadata: Option<&Metadata>) -> Identity {

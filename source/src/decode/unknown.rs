@@ -42,15 +42,15 @@ const LIMITS: [&str; 21] = [
     "type",
 ];
 
-/// A field that a kind does not have.
+/// A manifest field that is not in its kind's schema.
 pub(crate) struct Unknown {
     /// The field's path and the message to report.
     pub(crate) error: FieldError,
-    /// Whether the field is a misspelling of one in `LIMITS`, so that the object must be rejected.
+    /// Whether the field is a misspelling of a restrictive field (`LIMITS`), so that the object must be rejected.
     pub(crate) limits: bool,
 }
 
-/// The fields of an object that its kind does not have.
+/// Finds the fields of `value` that are not in the schema of `kind`.
 pub(super) fn fields(value: &Value, kind: Kind) -> Vec<Unknown> {
     let mut search = Search::default();
     search.within(value, schema::of(kind));

@@ -46,7 +46,7 @@ pub(super) trait Disk: Debug + Send + Sync {
     }
 }
 
-/// The kernel's file system.
+/// The `Disk` implementation that uses the real file system.
 #[derive(Debug)]
 pub(super) struct Kernel;
 

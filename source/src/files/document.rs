@@ -25,7 +25,7 @@ pub const MAX_OBJECTS_PER_FILE: usize = 50_000;
 const MAX_SEARCHED_DOCUMENT_BYTES: usize = 256 << 10;
 /// The budget per file for reparsing documents to find line numbers.
 const MAX_SEARCHED_FILE_BYTES: usize = 1 << 20;
-/// The limit on nested lists.
+/// The maximum nesting depth of `kind: List` objects.
 const MAX_LIST_DEPTH: usize = 3;
 
 /// An object from a manifest file, with its location.
@@ -44,13 +44,13 @@ pub struct Manifest {
 pub struct Read {
     /// Valid objects, in file order.
     pub objects: Vec<Manifest>,
-    /// Objects that exist but are broken: they keep their previous state.
+    /// The objects that failed to decode. Their previous versions stay in use.
     pub broken: Vec<(Kind, ObjectKey)>,
     /// Whether an object could not even be identified. It may be any object that the file had before.
     pub unknown: bool,
     /// Whether the file's extension is a typo of a manifest extension. All its objects are then treated as broken.
     pub misnamed: bool,
-    /// The file's problems, up to one more than the reporting limit. Their consequences assume that no object has a previous version.
+    /// The file's problems, up to one more than the reporting limit. Their reported effects assume that no object has a previous version.
     pub problems: Vec<Problem>,
 }
 
@@ -133,7 +133,7 @@ fn reads_better(plain: &str, written: &str, namespace: &str) -> bool {
     }
 }
 
-/// A file that is being read.
+/// The decoding state of one manifest file.
 struct File<'f> {
     name: Arc<str>,
     namespace: &'f str,
@@ -157,7 +157,7 @@ impl<'f> File<'f> {
         }
     }
 
-    /// Processes the document that begins in this line.
+    /// Decodes the YAML document that begins at `line` of the file.
     fn document(&mut self, line: usize, document: &str) {
         let line_of = |error: &YamlError| error.line.unwrap_or(1);
         let (value, twice) = match yaml::lenient(document) {
@@ -202,7 +202,7 @@ impl<'f> File<'f> {
         }
     }
 
-    /// Reports a problem with the text of a line.
+    /// Reports a problem at `line` of the manifest file, without naming an object.
     fn report(&mut self, line: usize, cause: Cause, consequence: Consequence) {
         let problem = Problem::new(Subject::Input, cause).so(consequence);
         self.read
@@ -221,7 +221,7 @@ fn second_object(document: &str) -> Option<usize> {
     Some(again("apiVersion:").map_or(line, |version| version.min(line)))
 }
 
-/// A document that is being read.
+/// The decoding state of one YAML document in a manifest file.
 struct Reader<'r, 'f> {
     file: &'r mut File<'f>,
     line: usize,
@@ -362,7 +362,7 @@ impl Reader<'_, '_> {
         self.beside(subject, path, notes, Consequence::Partial);
     }
 
-    /// Reports the secondary errors of an object whose main error has the consequence `main`.
+    /// Reports an object's additional field errors. `main` is the effect of its first error, such as rejecting the object.
     fn beside(
         &mut self,
         subject: &Subject,

@@ -1,4 +1,5 @@
-//! Looks up the objects in manifest files by identity. Files are indexed lazily, so a step pays only for the files that it uses.
+//! Looks up the objects in manifest files by kind, namespace and name. Files are indexed lazily, so a scan pays only for the files that it
+//! uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub(super) fn held(read: &Read) -> impl Iterator<Item = (Identity, Held<'_>)> {
     objects.chain(broken)
 }
 
-/// The objects of the files of a scan.
+/// The objects in each scanned manifest file, by path and then by kind and key.
 #[derive(Debug, Default)]
 pub(super) struct Index<'s>(BTreeMap<&'s str, BTreeMap<Identity, Held<'s>>>);
 

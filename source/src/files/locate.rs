@@ -13,7 +13,7 @@ use crate::yaml;
 /// deeper document is reported at its first line.
 const MAX_DEPTH: usize = 24;
 
-/// A tree of positions.
+/// A YAML tree that records the source position of each value.
 enum Tree {
     Leaf(Option<String>),
     List(Vec<Spanned<Tree>>),
@@ -59,7 +59,8 @@ fn line(node: &Spanned<Tree>) -> usize {
     usize::try_from(node.referenced.line()).unwrap_or(1)
 }
 
-/// The longest key of the map that the path starts with: keys may contain dots, and annotations are in brackets.
+/// Returns the value of the longest key in `map` that `path` starts with, and the rest of `path`. Keys may contain dots, and annotation
+/// keys are in brackets.
 fn key<'t, 'p>(
     map: &'t BTreeMap<String, Spanned<Tree>>,
     path: &'p str,

@@ -8,7 +8,7 @@ use ferrolb_api::object::Object;
 
 use crate::decode::FieldError;
 
-/// Kubernetes' default (`--service-node-port-range`).
+/// Kubernetes' default NodePort range (`--service-node-port-range`).
 const RANGE: RangeInclusive<u16> = 30_000..=32_767;
 
 /// Removes a Service's out-of-range NodePorts, and returns a warning for each.

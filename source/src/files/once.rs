@@ -20,7 +20,7 @@ pub fn read(path: &Path) -> io::Result<Batch> {
     Ok(batch(scan(path)?.0))
 }
 
-/// Like [`read`], for several paths whose objects belong together. Also passes each raw document or list item to `visit`, with its
+/// Like [`read`], for several paths that form one set of manifests. Also passes each raw document or list item to `visit`, with its
 /// location. An error names its path.
 #[doc(hidden)]
 pub fn read_each(paths: &[PathBuf], mut visit: impl FnMut(&str, Value)) -> io::Result<Batch> {

@@ -23,9 +23,9 @@ fn lookalike(c: char) -> Option<(&'static str, &'static str)> {
 pub(super) struct Plain {
     /// The text after the replacements.
     pub text: String,
-    /// The line, counted from 1, of the lookalike that most likely matters.
+    /// The line, counted from 1, of the Unicode lookalike that most likely matters.
     pub line: usize,
-    /// The warning for that line, with the fix.
+    /// The warning about the Unicode lookalike on `line`, with the fix.
     pub message: String,
 }
 

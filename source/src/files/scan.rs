@@ -1,4 +1,4 @@
-//! Reads the current content of the directory. A file that has not changed since the last scan is not read again.
+//! Reads the current content of the manifest directory. A file that has not changed since the last scan is not read again.
 //!
 //! A ConfigMap mounted by the kubelet is a directory of symlinks into `..data`, itself a symlink that is swapped on update. Symlinks to
 //! files are therefore followed, and names that begin with a dot are skipped.
@@ -38,7 +38,7 @@ impl Default for Limits {
     }
 }
 
-/// The result of a scan.
+/// The files and errors found by one scan of the manifest directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Scan {
     /// Why the directory could not be read at all.
@@ -76,7 +76,7 @@ impl Stamp {
 #[derive(Debug)]
 struct CachedFile {
     stamp: Stamp,
-    /// The file changed so shortly before it was read that a further write may not have changed the stamp.
+    /// Whether the file was modified so shortly before the read that a later write could have the same timestamps.
     fresh: bool,
     read: Arc<Read>,
     /// Whether the file's problems were truncated at the scan's reporting limit.
@@ -139,7 +139,7 @@ impl Scanner {
                 _ if !is_manifest(&name) && misnamed(&name).is_none() => {}
                 Ok(metadata) => self.file(path, &full, &metadata, namespace, scan),
                 Err(error) if self.is_gone(&full, &error) => {}
-                // A dangling link, perhaps only for a moment.
+                // Probably a dangling symlink, which may be temporary, so keep the file's objects.
                 Err(error) => unreadable(path, &error, scan),
             }
         }

@@ -1,4 +1,4 @@
-//! Decides which changes of a directory to act on. Pure; the clock is an argument.
+//! Decides when changes in the manifest directory take effect. Pure; the clock is an argument.
 //!
 //! | state | action |
 //! |---|---|
@@ -23,7 +23,7 @@ use super::document::Manifest;
 use super::index::{Identity, Index, held};
 use super::scan::Scan;
 
-/// Constant changes elsewhere in the directory delay a removal to at most this many times the settling time.
+/// Constant edits to other manifests delay an object's removal by at most this multiple of `Settings::settle`.
 const MAX_SETTLE_FACTOR: u32 = 5;
 
 /// The tracked state of one object in the manifest directory.
@@ -42,31 +42,31 @@ struct Delivered {
     partial: bool,
 }
 
-/// Tracks the objects delivered from a manifest directory, and their pending removals. A step examines only missing
-/// objects and those in changed files.
+/// Tracks the objects delivered from a manifest directory, and their pending removals. Each scan examines only missing objects and those in
+/// changed files.
 #[derive(Debug)]
 pub struct Settle {
     settle: Duration,
     entries: BTreeMap<Identity, Entry>,
-    /// Delivered objects that no file defines, and since when. `None` if the object may be in an unreadable file or subdirectory.
+    /// Active objects that no file defines, and since when. `None` if the object may be in an unreadable file or subdirectory.
     missing: BTreeMap<Identity, Option<Instant>>,
     /// The problems for objects that are defined in more than one file.
     twice: BTreeMap<Identity, Vec<Problem>>,
     problems: Vec<Problem>,
-    /// Changed object locations to deliver with the next batch.
+    /// Objects whose file or line has changed, to report with the next batch.
     moved: Vec<(Identity, Place)>,
-    /// The last scan that found the directory.
+    /// The last scan in which the manifest directory was readable.
     last: Scan,
     /// Whether the directory has gone missing since the scan in `last`.
     away: bool,
     /// When the content of the directory last changed.
     changed: Option<Instant>,
-    /// The start time of the oldest pending removal.
+    /// The earliest time at which an object that awaits removal went missing.
     waiting: Option<Instant>,
 }
 
 impl Settle {
-    /// Starts with nothing delivered. `settle` is how long an object must be missing before it is removed.
+    /// Starts with no objects. `settle` is how long an object must be missing from the manifests before it is removed.
     pub fn new(settle: Duration) -> Self {
         Self {
             settle,
@@ -82,7 +82,7 @@ impl Settle {
         }
     }
 
-    /// Processes a scan. The first one that finds the directory always returns a batch, even an empty one.
+    /// Returns the object changes from a directory scan, if any. The first successful scan always returns a batch, even an empty one.
     pub fn step(&mut self, scan: Scan, now: Instant) -> Option<Batch> {
         let first = self.changed.is_none();
         if let Some(error) = &scan.missing {
@@ -108,7 +108,7 @@ impl Settle {
         self.batch(first, changes, problems)
     }
 
-    /// The files with an unreadable part that may hold a delivered object.
+    /// The manifest files whose unreadable part may still define an active object.
     fn hiding(&self) -> BTreeSet<&str> {
         let hidden = self.missing.iter().filter(|(_, since)| since.is_none());
         let misnamed = self.last.files.values().filter(|read| read.misnamed);
@@ -150,7 +150,7 @@ impl Settle {
         self.batch(false, Vec::new(), problems)
     }
 
-    /// When a removal is due; scan again then.
+    /// When the next missing object is due for removal. The caller must rescan then.
     pub fn due(&self) -> Option<Instant> {
         self.waiting.map(|since| self.goes(since))
     }
@@ -203,7 +203,7 @@ impl Settle {
             let Some(held) = index.get(&scan.files, file, &identity) else {
                 continue;
             };
-            // The object is broken at its origin: another file's object of the same name does not take over.
+            // The object is invalid in its original file, so keep its last version rather than use a duplicate from another file.
             if held.broken && origin.is_none() {
                 let here = entry.delivered.as_ref().map(|d| &d.origin);
                 origin = here.filter(|place| place.file == *file).cloned();
@@ -301,7 +301,7 @@ impl Settle {
     }
 }
 
-/// Whether the origin of a problem is this file, a line of it, or its directory.
+/// Whether the error location `origin` is `file`, a line in `file`, or the directory of `file`.
 fn is_in(file: &str, origin: &str) -> bool {
     let line = origin.strip_prefix(file);
     let below = file.strip_prefix(origin);

@@ -5,7 +5,7 @@
 
 use serde::de::IgnoredAny;
 
-/// The documents in a text, each with the number of its first line.
+/// The YAML or JSON documents in a text, each with the number of its first line.
 pub(super) fn documents(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let sections = between_separators(text).into_iter();
     sections.flat_map(|(line, section)| json_objects(line, section))

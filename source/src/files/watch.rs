@@ -11,15 +11,15 @@ use inotify::{EventStream, Inotify, WatchDescriptor, WatchMask, Watches};
 
 use super::disk::Disk;
 
-/// Room for a few hundred events at once.
+/// The inotify read buffer size: enough for a few hundred events.
 const EVENT_BUFFER_BYTES: usize = 16 << 10;
 
-/// Waits for a pause: `quiet` after the last event, but at most `busy` after the first.
+/// Debounces inotify events: fires `quiet` after the last event, but at most `busy` after the first.
 #[derive(Debug)]
 pub struct Debounce {
     quiet: Duration,
     busy: Duration,
-    /// The times of the first and last unhandled events.
+    /// The times of the first and last unhandled inotify events.
     events: Option<(Instant, Instant)>,
 }
 
@@ -33,7 +33,7 @@ impl Debounce {
         }
     }
 
-    /// Records an event.
+    /// Records an inotify event.
     pub fn event(&mut self, now: Instant) {
         let first = self.events.map_or(now, |(first, _)| first);
         self.events = Some((first, now));
@@ -45,7 +45,7 @@ impl Debounce {
         Some((last + self.quiet).min(first + self.busy))
     }
 
-    /// Marks all events up to this time as handled.
+    /// Clears the pending inotify events, unless one arrived after the scan `began`.
     pub fn done(&mut self, began: Instant) {
         if self.events.is_some_and(|(_, last)| last <= began) {
             self.events = None;
@@ -55,7 +55,7 @@ impl Debounce {
 
 /// Receives inotify events for a manifest directory.
 pub struct Watch {
-    /// The directory's own name in its parent.
+    /// The last component of the manifest directory's path.
     name: Option<OsString>,
     stream: Option<EventStream<Vec<u8>>>,
     followed: Followed,
@@ -158,7 +158,8 @@ impl Watch {
 }
 
 impl Follower {
-    /// Watches the directories that exist now. Call this before they are read, so that changes in the meantime are noticed.
+    /// Adds inotify watches for the current manifest directories. Call this before they are read, so that changes in the meantime are
+    /// noticed.
     pub(super) fn follow(&mut self, disk: &dyn Disk) -> Followed {
         let replaced = WatchMask::CREATE | WatchMask::MOVE | WatchMask::DELETE;
         let inside = replaced
@@ -181,7 +182,7 @@ impl Follower {
         }
         for old in self.followed.values() {
             if !followed.values().any(|new| new == old) && parent.as_ref() != Some(old) {
-                // Fails if the directory, and with it the watch, is gone.
+                // Ignore errors: the kernel removes the inotify watch of a deleted directory.
                 self.watches.remove(old.clone()).ok();
             }
         }

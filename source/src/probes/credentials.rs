@@ -1,4 +1,4 @@
-//! Credentials for the probe of an API server.
+//! Credentials for API server health checks.
 
 use std::error::Error;
 use std::path::Path;

@@ -27,14 +27,14 @@ use readiness::{Readiness, Tally, Verdict};
 pub(crate) use request::request_target;
 pub use request::{Failure, ask, get};
 
-/// How long the first batch waits for initial probe results: slightly longer than the default probe timeout.
+/// How long startup waits for the first readiness probe results: slightly longer than the default probe timeout.
 const MAX_START_DELAY: Duration = Duration::from_millis(1200);
 /// The window in which readiness changes are merged into one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// The granularity at which probes are spread over their period. A separate wakeup for each probe would cost as much CPU as the probe.
 const STEP: Duration = Duration::from_millis(500);
 
-/// A source whose endpoints are ready only while they pass their probes.
+/// A `Source` wrapper that marks endpoints as not ready while they fail their readiness probes.
 #[derive(Debug)]
 pub struct Probed<S> {
     source: S,
@@ -43,9 +43,9 @@ pub struct Probed<S> {
     running: BTreeMap<Arc<Probe>, AbortHandle>,
     tell: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>,
     verdicts: mpsc::UnboundedReceiver<(Arc<Probe>, Verdict)>,
-    /// When the first batch arrived.
+    /// When the wrapped source delivered its initial objects. Probe schedules are aligned to this time.
     origin: Option<Instant>,
-    /// The pending batch and its delivery deadline.
+    /// The object changes that await probe results, and their delivery deadline.
     held: Option<(Batch, Instant)>,
     has_delivered: bool,
 }
@@ -117,7 +117,7 @@ impl<S: Source> Source for Probed<S> {
     }
 }
 
-/// Runs one probe periodically, and sends each changed verdict to `tell`.
+/// Runs one readiness probe periodically, and sends each readiness change to `tell`.
 async fn run(
     probe: Arc<Probe>,
     mut tally: Tally,

@@ -15,19 +15,19 @@ use ferrolb_api::endpoints::EndpointIndex;
 
 /// The problem kind for a Service whose endpoints fail their readiness probes.
 pub const PROBE_FAILED: &str = kinds::PROBE_FAILED;
-/// The maximum number of distinct probes. Each may hold a connection open.
+/// The maximum number of distinct readiness probes. Each may hold a connection open.
 pub(super) const MAX_PROBES: usize = 10_000;
 /// The maximum number of failed probes listed in a Service's problem.
 const MAX_NAMED_FAILURES: usize = 20;
 
-/// Whether a probe lets its endpoints be ready.
+/// The endpoint readiness that a probe's results imply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// No result since the agent started. The previous agent may have served these endpoints, so they stay ready unless
-    /// others in the slice have passed.
+    /// No probe result since the agent started. The previous agent may have served these endpoints, so they stay ready unless others in the
+    /// slice have passed.
     Unknown,
     Ready,
-    /// The endpoints are not ready. Holds the last failure, or `None` for new ones that have not failed yet.
+    /// The endpoints are not ready. Holds the last probe failure, or `None` for new endpoints that have not failed yet.
     Unready(Option<Failure>),
 }
 
@@ -35,7 +35,7 @@ pub(super) enum Verdict {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Tally {
     verdict: Verdict,
-    /// How many results in a row have contradicted the verdict.
+    /// The number of consecutive probe results that contradict the current readiness.
     against: u32,
 }
 
@@ -51,7 +51,7 @@ impl Tally {
         self.verdict == Verdict::Unknown
     }
 
-    /// Records a probe result. Returns the new verdict if it changed.
+    /// Records a probe result. Returns the new readiness state if it changed.
     pub(super) fn count(&mut self, probe: &Probe, result: Result<(), Failure>) -> Option<Verdict> {
         let (is_against, threshold) = match (&self.verdict, &result) {
             (_, Err(Failure::Local(_))) => return None,
@@ -76,16 +76,16 @@ impl Tally {
     }
 }
 
-/// The slices of a source, and the verdicts of their probes.
+/// The EndpointSlices from the manifests, and the state of their readiness probes.
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
-    /// The slices as the source delivered them, without the verdicts.
+    /// The original EndpointSlices, without probe results applied.
     slices: EndpointIndex,
-    /// The verdict of each probe, and the slices that use the probe.
+    /// The readiness state of each probe, and the EndpointSlices that use the probe.
     probes: BTreeMap<Arc<Probe>, (Verdict, BTreeSet<ObjectKey>)>,
-    /// How many verdicts are unknown.
+    /// The number of probes with no result since the agent started.
     unknown: usize,
-    /// The slices that must be delivered again, and the Services whose problem may have changed.
+    /// The EndpointSlices to deliver again with current probe results.
     dirty: BTreeSet<ObjectKey>,
     dirty_services: BTreeSet<ObjectKey>,
     of_source: Vec<Problem>,
@@ -93,7 +93,8 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    /// Removes the slices with probes from `batch`, for `complete` to add back. Returns the probes to start (`Some`) and to stop (`None`).
+    /// Removes the EndpointSlices with readiness probes from `batch`, for `complete` to add back. Returns the probes to start (`Some`) and
+    /// to stop (`None`).
     pub(super) fn take_in(
         &mut self,
         batch: &mut Batch,
@@ -186,13 +187,13 @@ impl Readiness {
         }
     }
 
-    /// Whether all probes of the first batch have a result.
+    /// Whether every readiness probe that existed at startup has a result.
     pub(super) fn is_known(&self) -> bool {
         self.unknown == 0
     }
 
-    /// Prepends the changed slices to `batch` with their verdicts applied, so that they precede their Services. Also
-    /// adds the probe problems.
+    /// Prepends the changed EndpointSlices to `batch` with probe results applied, so that they precede their Services. Also adds the probe
+    /// problems.
     pub(super) fn complete(&mut self, mut batch: Batch) -> Batch {
         let dirty = std::mem::take(&mut self.dirty);
         let slices = Vec::from_iter(
@@ -292,7 +293,7 @@ fn without(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> Endpoi
     slice
 }
 
-/// A slice in a form that does not depend on the results of its probes, which may differ from node to node.
+/// A copy of `slice` with every probed endpoint marked not ready, so that it is equal on nodes with different probe results.
 pub fn without_results(slice: &EndpointSlice) -> EndpointSlice {
     without(slice, |_| true)
 }

@@ -22,12 +22,12 @@ use serde_json::json;
 
 use super::super::event::clip;
 
-/// An event that repeats within this time continues the series.
+/// An event that repeats within this time continues its Kubernetes event series.
 const SERIES_WINDOW: Duration = Duration::from_secs(360);
-/// The number of series that are remembered. A forgotten series starts anew.
+/// The maximum number of event series tracked. A repeat of an evicted series creates a new Event.
 const MAX_SERIES: usize = 1024;
 
-/// Attempts to write one event.
+/// The maximum number of attempts to write one Kubernetes event.
 const MAX_ATTEMPTS: u32 = 4;
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 
@@ -54,9 +54,9 @@ pub struct Reporting<'a> {
     pub object: &'a ObjectKey,
     /// The object's `metadata.uid`, by which `kubectl describe` finds the event; empty if unknown.
     pub uid: &'a str,
-    /// The event's type: `Warning`, else `Normal`.
+    /// True for an event of type `Warning`, false for `Normal`.
     pub warning: bool,
-    /// The reason, in one word.
+    /// The event's one-word `reason`, such as `IPAllocated`.
     pub reason: &'a str,
     /// The event's one-word `action`: the operation that was performed or attempted.
     pub action: &'a str,
@@ -104,7 +104,7 @@ impl Events {
                     self.series(|series| series.remember(identity, name, count, Instant::now()));
                     return Ok(());
                 }
-                // The first event may have expired.
+                // The series' Event object may have expired, so create a new one.
                 Err(gone) if gone.is_stale() => {}
                 Err(refusal) => return Err(refusal),
             }

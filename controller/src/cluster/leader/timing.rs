@@ -10,7 +10,7 @@ use ferrolb_api::refusal::Refusal;
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
-/// The holder stops this long before others may take the Lease, so that its last request has an answer by then.
+/// The leader stops writing this long before others may take the Lease, so that its last request completes by then.
 pub(super) const SAFETY_MARGIN: Duration = Duration::from_millis(1500);
 /// The default of `--leader-elect-lease-duration` in Kubernetes.
 const SLOW_LEASE_DURATION: Duration = Duration::from_secs(15);

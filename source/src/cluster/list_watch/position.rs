@@ -1,28 +1,28 @@
-//! How far a watch has read etcd's history, and whether a server still has the same history. Pure.
+//! Tracks a watch's resourceVersion, to detect that etcd was restored from a backup. Does no I/O.
 //!
 //! A restore resets etcd's revision, but new writes can overtake the watch's resourceVersion before the watch reconnects. So a position
 //! also has a witness: the object that changed last. A restore that undoes any change of the watched objects undoes that change too.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// How a server's history relates to the events that a watch has received.
+/// How etcd's history relates to the events that a watch has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum History {
-    /// Nothing contradicts the events.
+    /// etcd's state is consistent with the watch events received so far.
     Same,
-    /// The server's history was rewritten.
+    /// etcd's history was rewritten, as by a restore from backup.
     Diverged,
-    /// The witness may have changed after the position. Only a read at the position's exact version can decide.
+    /// Inconclusive: the checked object may have changed since. Only a read at the watch's exact resourceVersion can decide.
     Unknown,
 }
 
-/// The resourceVersion from which a watch resumes, and its witness.
+/// The resourceVersion from which a watch resumes, and the last changed object (the witness), which is reread to detect an etcd restore.
 #[derive(Debug, Default)]
 pub(super) struct Position {
     version: String,
-    /// The field selector of the witness. `None` if the watch has received no object.
+    /// The field selector for the last changed object. `None` if the watch has received no object.
     witness: Option<String>,
-    /// The resourceVersion of the witness. `None` if the witness was deleted.
+    /// The resourceVersion of the last changed object. `None` if that change was a deletion.
     witness_version: Option<u64>,
 }
 
@@ -31,19 +31,19 @@ impl Position {
         &self.version
     }
 
-    /// Moves to the resourceVersion of a list or a bookmark.
+    /// Advances the watch to the resourceVersion of a list or a bookmark.
     pub(super) fn advance(&mut self, version: String) {
         self.version = version;
     }
 
-    /// Makes a listed object the witness if the object is the newest so far.
+    /// Records a listed object as the last changed one, if its resourceVersion is the highest so far.
     pub(super) fn record_listed(&mut self, object: &ObjectMeta) {
         if version_of(object) > self.witness_version {
             self.set_witness(object, true);
         }
     }
 
-    /// Moves to a watch event, after which `object` exists or not.
+    /// Advances to a watch event's resourceVersion. `exists` is false for a deletion.
     pub(super) fn record_event(&mut self, object: &ObjectMeta, exists: bool) {
         if let Some(version) = &object.resource_version {
             self.version.clone_from(version);
@@ -60,7 +60,7 @@ impl Position {
         self.witness_version = version_of(object).filter(|_| exists);
     }
 
-    /// Narrows the watch's field selector to the witness. Such a list needs no other RBAC permission than the watch's own list.
+    /// Narrows the watch's field selector to the last changed object. Such a list needs no other RBAC permission than the watch's own list.
     pub(super) fn selector(&self, of_watch: Option<&str>) -> Option<String> {
         let terms: Vec<&str> = self
             .witness
@@ -71,7 +71,7 @@ impl Position {
         (!terms.is_empty()).then(|| terms.join(","))
     }
 
-    /// Compares the position with a list of the witness: the list's resourceVersion, and its object.
+    /// Checks for an etcd restore, given a fresh list of the last changed object: the list's resourceVersion and the object found.
     pub(super) fn compare(&self, revision: Option<&str>, found: Option<&ObjectMeta>) -> History {
         let (Some(own), Some(revision)) = (number(&self.version), revision.and_then(number)) else {
             return History::Unknown;
@@ -82,7 +82,7 @@ impl Position {
         } else if found == self.witness_version {
             History::Same
         } else if found.unwrap_or(revision) <= own {
-            // The watch would have received this change.
+            // The object changed at a revision that the watch has passed, yet the watch received no event.
             History::Diverged
         } else {
             History::Unknown

@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 use crate::cluster::merge::WatchEvent;
 use crate::decode::Decoded;
 
-/// The annotation of the Lease that holds the digest.
+/// The Lease annotation in which the controller publishes its digest of all Nodes.
 pub(super) const ANNOTATION: &str = "ferrolb.io/node-digest";
 /// The maximum number of recently changed Nodes listed in a digest.
 pub(super) const MAX_NAMED_NODES: usize = 32;
@@ -49,7 +49,7 @@ impl fmt::Display for Digest {
 pub(super) struct Hashes {
     known: BTreeMap<String, u64>,
     sum: u64,
-    /// The list that is being received.
+    /// The Node hashes received so far in the current list or relist.
     list: Option<BTreeMap<String, u64>>,
     failing: bool,
 }
@@ -97,7 +97,7 @@ impl Hashes {
         self.known.len()
     }
 
-    /// Whether the watch works, and is not in the middle of a list.
+    /// Whether the Node watch is healthy, and is not in the middle of a list.
     pub(super) fn are_current(&self) -> bool {
         self.list.is_none() && !self.failing
     }

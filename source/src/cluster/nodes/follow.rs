@@ -28,20 +28,21 @@ use crate::cluster::list_watch::WatchGroup;
 use crate::cluster::merge::WatchEvent;
 use crate::cluster::watch::{Resource, WatchBackoff};
 
-/// How long a digest stays valid. Allows for one missed renewal.
+/// How long the controller's Node digest stays valid. Allows for one missed Lease renewal.
 const SILENCE_LIMIT: Duration = Duration::from_secs(35);
-/// How long the digest may differ from the local Node hashes. Either side may briefly be ahead.
+/// How long the controller's digest may differ from the local Node hashes. Either side may briefly be ahead.
 const MISMATCH_LIMIT: Duration = Duration::from_secs(5);
 /// The maximum jitter added to `SILENCE_LIMIT` and `MISMATCH_LIMIT`, so that agents do not all relist Nodes at once.
 const SPREAD_MS: u64 = 10_000;
 /// The timeout for fetching the outdated Nodes that one digest lists.
 const READ_LIMIT: Duration = Duration::from_secs(5);
-/// The minimum time to watch all Nodes after the digest fails. One list costs about as much as watching for this long.
+/// The minimum time to watch all Nodes after the controller's Node digest expires or mismatches. One list costs about as much as watching
+/// for this long.
 const MIN_FALLBACK_DURATION: Duration = Duration::from_secs(300);
-/// The retry delay after RBAC denies access to the digest's Lease.
+/// The retry delay after RBAC denies access to the Node digest's Lease.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 
-/// The agent that a source belongs to.
+/// The identity of the local agent, for tracking Nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agent {
     /// The name of the agent's Node.
@@ -78,7 +79,7 @@ pub(in crate::cluster) async fn follow(
     }
 }
 
-/// Tracks all Nodes, by watch or by digest. The methods return `None` once the source is dropped.
+/// Tracks all Nodes, by watch or by the controller's Node digest. The methods return `None` once the event receiver is dropped.
 struct Follower {
     client: Client,
     group: WatchGroup,
@@ -109,8 +110,8 @@ impl Follower {
         }
     }
 
-    /// Follows digests until they stop or no longer match, and returns the reason. Still watches the local Node, because a drain or
-    /// shutdown must not wait for the controller.
+    /// Follows the controller's Node digests until they stop or no longer match, and returns the reason. Still watches the local Node,
+    /// because a drain or shutdown must not wait for the controller.
     async fn follow_digests(&mut self, mut digest: Digest) -> Option<&'static str> {
         let mut own = Watch::start(
             &self.client,
@@ -181,8 +182,8 @@ fn of_one(news: WatchEvent, name: &str, listed: &mut Option<WatchEvent>) -> Opti
     None
 }
 
-/// Streams the digests written from now on. Skips the initially listed digest, whose controller may be long gone. Makes
-/// no request until polled.
+/// Streams the Node digests written from now on. Skips the initially listed digest, whose controller may be long gone. Makes no request
+/// until polled.
 fn digests(group: &WatchGroup, leases: Api<Lease>) -> BoxStream<'static, Digest> {
     let config = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
     let events = group.watch(leases, config).backoff(WatchBackoff::default());

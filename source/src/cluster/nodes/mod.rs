@@ -28,9 +28,9 @@ use super::watch::{self, Resource};
 
 /// The name of the Lease that holds the Node digest, in the agents' namespace.
 pub const LEASE: &str = "ferrolb-node-digest";
-/// The smallest cluster that uses a digest. Below this size, Lease renewals would cause more events than Node updates do.
+/// The smallest cluster that uses the Node digest. Below this size, Lease renewals would cause more events than Node updates do.
 pub const MIN_NODES: usize = 32;
-/// The longest time between two digests.
+/// The interval at which the controller republishes an unchanged Node digest.
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A watch that ends when it is dropped.

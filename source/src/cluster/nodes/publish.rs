@@ -17,7 +17,7 @@ use crate::cluster::access::refusal;
 use crate::cluster::list_watch::WatchGroup;
 use crate::cluster::watch::Resource;
 
-/// The shortest time between two digests.
+/// The minimum interval between writes of the Node digest Lease.
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps the Node digest in the agents' namespace up to date until the future is dropped. Writes nothing while the Node watch is failing.

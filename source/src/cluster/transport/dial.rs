@@ -1,4 +1,4 @@
-//! Connects to the API server, directly or through a proxy, by racing all resolved IPs and the fallbacks (Happy Eyeballs, RFC 8305).
+//! Connects to the API server, directly or through a proxy, by racing all resolved IPs and fallback endpoints (Happy Eyeballs, RFC 8305).
 
 use std::future::{Future, ready};
 use std::io;
@@ -28,11 +28,11 @@ use super::forward_proxy::{ForwardProxy, Protocol, host_and_port};
 use crate::cluster::access::chain;
 use crate::cluster::endpoints;
 
-/// The name that the certificate of a fallback must have. An API server's certificate need not include its endpoint's IP.
+/// The TLS server name for fallback API server endpoints. An API server's certificate need not include its endpoint's IP.
 const SERVICE_NAME: &str = "kubernetes.default.svc";
 /// The connection timeout, including DNS resolution and handshakes.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// How long an attempt runs alone before the next address is tried too.
+/// How long a connection attempt runs alone before the next address is tried too.
 const HEAD_START: Duration = Duration::from_millis(250);
 /// The TCP keepalive idle time and probe interval.
 const KEEPALIVE_SECONDS: u32 = 4;
@@ -87,7 +87,7 @@ impl Dialer {
         other
     }
 
-    /// Connects to the server of this URL or to a fallback, whichever completes its handshake first.
+    /// Connects to `server` or to a fallback API server endpoint, whichever completes its handshake first.
     pub(super) fn connect_any(self, server: Uri, fallbacks: Option<Fallbacks>) -> Connecting {
         let Some(fallbacks) = fallbacks else {
             return self.connect(server);
@@ -107,7 +107,7 @@ impl Dialer {
         opened.map_err(|error| format!("{address}: {}", chain(&*error)).into())
     }
 
-    /// Connects to the server of this URL.
+    /// Connects to the API server at `server`, through the HTTP or SOCKS proxy if one is set.
     fn connect(self, server: Uri) -> Connecting {
         Box::pin(async move {
             let peer = self.proxy.as_ref().map_or(&server, ForwardProxy::url);

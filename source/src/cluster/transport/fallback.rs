@@ -10,22 +10,23 @@ use crate::cluster::endpoints::VARIABLE;
 /// The token of a pod's service account. kube-proxy's kubeconfig refers to the same file.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
-/// The fallback settings of a client that runs in the cluster that it connects to.
+/// The addresses with which an in-cluster client orders its fallback API server endpoints.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cluster) struct Fallbacks {
-    /// The configured server, unless it is a hostname.
+    /// The configured API server's IP and port. `None` if its URL has a hostname.
     server: Option<SocketAddr>,
     cluster_ip: Option<SocketAddr>,
 }
 
 impl Fallbacks {
-    /// Returns `None` if the client must use only its configured server. `variable` looks up an environment variable.
+    /// Builds the API server fallback settings, or returns `None` if the client must use only its configured server. `variable` looks up an
+    /// environment variable.
     pub(in crate::cluster) fn of(
         config: &Config,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Option<Self> {
         let is_pod = config.auth_info.token_file.as_deref() == Some(POD_TOKEN);
-        // Only a certificate proves that an endpoint may receive the credentials.
+        // Fall back only with TLS verification, so that credentials never go to an unverified endpoint.
         let verifies =
             config.cluster_url.scheme_str() == Some("https") && !config.accept_invalid_certs;
         let at = |(host, port): (&str, u16)| Some(SocketAddr::new(host.parse().ok()?, port));
@@ -37,8 +38,8 @@ impl Fallbacks {
         })
     }
 
-    /// The addresses to try, in which `None` is the configured server. The ClusterIP comes last even if it is the configured server,
-    /// because replacing the node's service proxy can break connections to it.
+    /// The API server addresses to try, in which `None` is the configured server. The ClusterIP comes last even if it is the configured
+    /// server, because replacing the node's service proxy can break connections to it.
     pub(super) fn order(self, endpoints: Vec<SocketAddr>) -> Vec<Option<SocketAddr>> {
         let others = endpoints.into_iter().chain(self.cluster_ip).map(Some);
         let mut all = Vec::from_iter(others.filter(|other| *other != self.server));

@@ -11,7 +11,7 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use ipnet::IpNet;
 use tower::BoxError;
 
-/// The setting that errors name when the proxy comes from the kubeconfig.
+/// How error messages name the kubeconfig's `proxy-url` setting.
 const OF_KUBECONFIG: &str = "proxy-url in the kubeconfig";
 
 /// An HTTP or SOCKS5 proxy through which the API server is reached.

@@ -27,7 +27,7 @@ pub(crate) fn settings(config: &Config) -> Result<ClientConfig, kube::Error> {
     }
 }
 
-/// The name that the server's certificate must have.
+/// The name that the API server's certificate must have.
 pub(super) fn server_name(
     config: &Config,
 ) -> Result<Arc<dyn ResolveServerName + Send + Sync>, kube::Error> {

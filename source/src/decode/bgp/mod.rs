@@ -23,7 +23,7 @@ use super::json::{Metadata, one_of, typed};
 use super::selector::{self, SelectorJson};
 use super::{Decoded, FieldError};
 
-/// The only type of Secret that is read.
+/// The only Secret type from which BGP passwords are read.
 pub(crate) const SECRET_TYPE: &str = "kubernetes.io/basic-auth";
 /// The warning for a BFDProfile that enables echo mode. RFC 5880 makes echo optional for each side.
 pub(super) const NO_ECHOES: &str =
@@ -72,7 +72,7 @@ struct Alias {
     value: String,
 }
 
-/// Checks that an optional number of `spec` is in range.
+/// Checks that the optional numeric field `spec.<name>` is within `range`.
 fn within<T: TryFrom<i64> + PartialOrd + std::fmt::Display>(
     name: &str,
     given: Option<i64>,

@@ -63,7 +63,7 @@ fn address(name: &str, text: &Option<String>) -> Result<Option<IpAddr>, FieldErr
         .transpose()
 }
 
-/// The node's AS number and the router's.
+/// Returns a BGPPeer's local ASN and peer ASN.
 fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
     let asn = |name, given: Option<i64>| within(name, given.filter(|asn| *asn != 0), 1..=u32::MAX);
     let Some(mine) = asn("myASN", spec.my_asn)? else {
@@ -95,7 +95,7 @@ fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
     }
 }
 
-/// The hold time in seconds (0 if it is not set), the keepalive time and the connect time.
+/// The BGP hold time in seconds (0 if it is not set), the keepalive time and the connect time.
 fn timers(spec: &Spec) -> Result<(u16, Option<Duration>, Option<Duration>), FieldError> {
     let time = |name: &str, text| {
         set(text)

@@ -5,8 +5,8 @@ use serde_json::Value;
 use super::super::{FieldError, duration};
 use super::ProxyConfigJson;
 
-/// The ignored fields, as (path, values that need no warning, warning). The silent values are kube-proxy's defaults (kubernetes,
-/// `pkg/proxy/apis/config/v1alpha1/defaults.go`) and the common `minSyncPeriod: 10s`.
+/// The ignored KubeProxyConfiguration fields, as (path, values that need no warning, warning). The silent values are kube-proxy's defaults
+/// (kubernetes, `pkg/proxy/apis/config/v1alpha1/defaults.go`) and the common `minSyncPeriod: 10s`.
 static WITHOUT_EFFECT: [(&str, &[&str], &str); 24] = [
     (
         "bindAddress",

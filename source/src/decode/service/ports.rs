@@ -137,7 +137,7 @@ fn target_port(
         },
         Some(Value::String(name)) if name.is_empty() => Ok(TargetPort::Number(default)),
         Some(Value::String(name)) => {
-            // IANA_SVC_NAME, which Kubernetes also requires for container ports.
+            // A port name must be an IANA_SVC_NAME, as for container ports.
             let good = name.len() <= 15
                 && name
                     .chars()
