@@ -1,4 +1,4 @@
-//! Released names and paths that the proxy itself does not use.
+//! Public names and paths from earlier releases, kept for API compatibility. The proxy itself does not use them.
 
 pub(crate) mod aliases;
 pub(crate) mod desired;

@@ -30,7 +30,7 @@ pub enum Kind {
 /// from 1.40 on, and removes it in 1.43 (KEP-5707).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ExternalIps {
-    /// Serve every external IP that has no other owner.
+    /// Serve every external IP that has no other owner, such as a node, pod or LAN host.
     #[default]
     On,
     /// Like `On`, but only for external IPs in an address pool.
@@ -52,7 +52,7 @@ pub struct Nodes {
     pub announced: BTreeSet<IpAddr>,
     /// The LANs that connect this node to the other members. `None`: not known yet.
     pub lans: Option<Arc<Lans>>,
-    /// The members that count as Down, for callers without a peer table. Their endpoints get no new connections while a Service has others.
+    /// The nodes that count as Down, for callers without liveness updates. Their endpoints get new connections only as a last resort.
     pub unreachable: BTreeSet<String>,
     /// The prefixes that this node announces by BGP. Traffic to their unused IPs is rejected, because it would loop back to the router.
     pub aggregates: BTreeSet<IpNet>,
@@ -76,21 +76,22 @@ pub struct Config {
     /// Whether the pods of this node are on one bridge whose traffic the kernel does not pass through netfilter. Replies between
     /// them would bypass IPVS, so their connections are masqueraded.
     pub bridged_pods: bool,
-    /// The forwarding method where neither a Service nor its pool names one.
+    /// The forwarding method (NAT or DSR) if neither a Service nor its pool names one.
     pub forwarding: Forwarding,
     /// Whether direct forwarding (DSR) can steer packets ahead of the datapath. Set by [`crate::run::Proxy`].
     pub can_steer: bool,
-    /// The channel on which direct forwarding reports the flows that this node still serves in the buckets of other nodes.
+    /// The channel on which direct forwarding reports the flows that this node still serves in the hash buckets of other nodes.
     pub kept: watch::Sender<Option<KeptFlows>>,
-    /// Firewall marks that belong to ferrolb. A fwmark server with another mark is foreign.
+    /// Firewall marks that belong to ferrolb. An IPVS fwmark server with another mark belongs to another program.
     pub marks: Range<u32>,
     /// The proxy settings to use until a KubeProxyConfiguration arrives.
     pub proxy: ProxyConfig,
-    /// Interval between audits, which repair changes by other programs. Up to two thirds longer with more than 6,000 virtual servers.
+    /// Interval between kernel state audits, which repair changes by other programs. Up to two thirds longer with more
+    /// than 6,000 virtual servers.
     pub audit: Duration,
-    /// Interval between the checks that detect a flush by another program.
+    /// Interval between the checks that detect an nftables or IPVS flush by another program.
     pub watch: Duration,
-    /// Shortest interval between two passes. Changes that arrive meanwhile are collected into one pass.
+    /// Shortest interval between two sync passes. Changes that arrive meanwhile are collected into one pass.
     pub gather: Duration,
     /// The bounds of the exponential backoff for retrying failed kernel operations.
     pub retry: Range<Duration>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-/// A handle for both requesting and serving inspections. Concurrent requests share one inspection.
+/// A handle for both requesting and serving inspections (fresh kernel readings). Concurrent requests share one inspection.
 #[derive(Debug, Clone, Default)]
 pub struct Inspections {
     asked: Arc<Notify>,
@@ -12,12 +12,13 @@ pub struct Inspections {
 }
 
 impl Inspections {
-    /// Requests an inspection without waiting for the result.
+    /// Requests a fresh kernel reading without waiting for the result.
     pub fn ask(&self) {
         self.asked.notify_one();
     }
 
-    /// Requests an inspection, and waits until the proxy's snapshot has the result. Service changes take priority, so use a timeout.
+    /// Requests a fresh kernel reading, and waits until the proxy's snapshot has the result. Service changes take
+    /// priority, so use a timeout.
     pub async fn fresh(&self) {
         let ended = self.ended.notified();
         self.ask();

@@ -65,7 +65,7 @@ pub struct Meter {
 
 impl Default for Meter {
     fn default() -> Self {
-        // A millisecond to 16 seconds.
+        // Histogram buckets from a millisecond to 16 seconds.
         let durations = || Histogram::new(exponential_buckets(0.001, 2.0, 15));
         Self {
             all: durations(),
@@ -306,7 +306,7 @@ impl Meter {
         }
     }
 
-    /// Resets the pending-change gauges once a pass has picked up all changes.
+    /// Resets the pending-change gauges once a sync pass has picked up all changes.
     pub(crate) fn taken_in(&self) {
         self.service_pending.set(0);
         self.endpoint_pending.set(0);
@@ -346,7 +346,7 @@ impl Meter {
         self.repairs.inc();
     }
 
-    /// Adds to direct forwarding's counters of steered packets and second-chance packets.
+    /// Counts the packets that direct forwarding sent to another node, and the packets that their target node did not know and passed on.
     pub(crate) fn steered(&self, [steered, second_chances]: [u64; 2]) {
         self.steered.inc_by(steered);
         self.second_chances.inc_by(second_chances);
@@ -386,7 +386,7 @@ impl Meter {
         }
     }
 
-    /// Sets the Services that lose connections, each with the names of the legs on which it loses them.
+    /// Sets the gauge for the Services that lose connections, labelled with each path segment (leg) on which they are lost.
     pub(crate) fn losses<'a>(
         &self,
         alarms: impl Iterator<Item = (&'a ObjectKey, Vec<&'static str>)>,
@@ -408,7 +408,7 @@ impl Meter {
 }
 
 impl DeletionObserver for Meter {
-    /// Records one conntrack cleanup, which deleted `ended` UDP flows that predate their Service.
+    /// Records one conntrack cleanup, which deleted `ended` stale entries.
     fn deleted(&self, took: Duration, ended: usize) {
         self.flows.observe(took.as_secs_f64());
         let ended = u64::try_from(ended).unwrap_or(u64::MAX);

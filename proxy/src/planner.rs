@@ -15,8 +15,8 @@ use crate::plan::{FrontKey, Plans, Reach, ServicePlan, Update};
 use crate::state::{Dirty, State};
 use crate::surroundings::Surroundings;
 
-/// Roughly how many real servers one pass programs, unless a single Service has more. New changes wait for only one pass, so a
-/// tenant with many large Services does not delay the others. The limit also bounds the memory for operations.
+/// Roughly how many real servers one sync pass programs, unless a single Service has more. New changes wait for only one pass, so a tenant
+/// with many large Services does not delay the others. The limit also bounds the memory for operations.
 pub(crate) const MAX_REAL_SERVERS_PER_PASS: usize = 2_000;
 
 /// Computes Service plans from the cluster state. A datapath has read-only access.
@@ -55,7 +55,7 @@ impl Planner {
         self.plans.plan(&self.state, key)
     }
 
-    /// The Service that holds an IP and port, and the kind of that IP.
+    /// The Service that holds an IP and port, and the address type, such as ClusterIP or NodePort.
     pub(crate) fn holder(&self, key: &FrontKey) -> Option<(&ObjectKey, Reach)> {
         self.plans.holder(key)
     }
@@ -87,17 +87,17 @@ impl Planner {
         self.state.set_no_ipv6(why)
     }
 
-    /// See [`State::set_unsteered`].
+    /// Sets the Services for which direct forwarding has fallen back to NAT. Returns true if the set has changed.
     pub(crate) fn set_unsteered(&mut self, new: &BTreeSet<ObjectKey>) -> bool {
         self.state.set_unsteered(new)
     }
 
-    /// Whether timeouts or limits of the configuration changed since the last call.
+    /// Whether the configured IPVS timeouts, conntrack settings or excluded CIDRs have changed since the last call.
     pub(crate) fn take_tuning(&mut self) -> bool {
         self.state.take_tuning()
     }
 
-    /// Begins the first pass: all Services claim their ports, so that they can be planned in batches.
+    /// Begins the first sync pass: all Services claim their ports, so that they can be planned in batches.
     pub(crate) fn start(&mut self) {
         self.state.take_dirty();
         self.plans.claim(&self.state);
@@ -108,14 +108,14 @@ impl Planner {
         self.state.has_more_dirty_than(MAX_REAL_SERVERS_PER_PASS)
     }
 
-    /// Lets the next passes begin with the changed Services that have a VIP or one of these virtual servers.
+    /// Lets the next sync passes begin with the changed Services that have a VIP or one of these virtual servers.
     pub(crate) fn prioritize(&mut self, servers: &[FrontKey]) {
         let holders = servers.iter().filter_map(|key| self.plans.holder(key));
         self.state
             .prioritize(&holders.map(|(key, _)| key).collect());
     }
 
-    /// The plans for one pass, the smallest Services first, and whether more are waiting.
+    /// The plans for one sync pass, the smallest Services first, and whether more Services are waiting.
     pub(crate) fn take_some(&mut self) -> (Update, bool) {
         let (dirty, are_more) = self.state.take_some(MAX_REAL_SERVERS_PER_PASS);
         (self.update(&dirty), are_more)
@@ -149,7 +149,7 @@ impl Planner {
         self.warnings = warnings;
     }
 
-    /// The warnings from the last [`Planner::check_ranges`].
+    /// The configuration warnings from the last [`Planner::check_ranges`].
     pub(crate) fn warnings(&self) -> &[Problem] {
         &self.warnings
     }

@@ -24,7 +24,7 @@ mod left_out;
 
 use left_out::LeftOutIndex;
 
-/// The sending ends of the proxy's three reports.
+/// Publishes the programmed IPs, the proxy's health, and each Service's status.
 #[derive(Debug)]
 pub struct Reporter {
     programmed: delta::Sender<IpAddr, ()>,
@@ -42,7 +42,7 @@ pub struct Reporter {
 
 impl Reporter {
     /// Creates a reporter. `programmed` has each IP whose Services are all programmed in its family, even without endpoints (they reject
-    /// cleanly), and is complete after the first pass. `services` gets the status of every Service that a pass touched.
+    /// cleanly), and is complete after the first sync pass. `services` gets the status of every Service that a pass touched.
     pub fn new(
         programmed: delta::Sender<IpAddr, ()>,
         status: watch::Sender<Snapshot>,
@@ -76,7 +76,7 @@ impl Reporter {
         self.status.subscribe()
     }
 
-    /// Marks the next report as the one that ends the first pass.
+    /// Marks the next report as the one that ends the initial sync.
     pub(crate) fn set_started(&mut self) {
         self.has_started = true;
     }

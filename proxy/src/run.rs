@@ -38,7 +38,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Opens the kernel for a datapath. Changes nothing.
+    /// Opens the netlink sockets for a datapath. Changes nothing.
     pub async fn open(kind: Kind, linux: LinuxConfig) -> Result<Self, datapath::Error> {
         let kernel = Box::new(LinuxKernel::open(kind, linux.clone()).await?);
         let steering = LinuxSteeringKernel::open(linux.meter.clone()).await;
@@ -59,7 +59,7 @@ impl Proxy {
         self.kernel.disable_accounting();
     }
 
-    /// Connects the proxy to the peer table. Internal.
+    /// Connects the proxy to the peer table, which has the other nodes' liveness. Internal.
     #[doc(hidden)]
     pub fn follow_peers(&mut self, feed: PeerFeed) {
         self.feed = feed;
@@ -70,7 +70,7 @@ impl Proxy {
         self.steering.is_some()
     }
 
-    /// Runs the [sync loop](sync_loop::run). The other datapath's leftover rules serve until the first pass ends, and are then removed.
+    /// Runs the [sync loop](sync_loop::run). The other datapath's leftover rules serve until the initial sync ends, and are then removed.
     pub async fn run(
         self,
         mut config: Config,
@@ -112,7 +112,7 @@ impl Proxy {
     }
 }
 
-/// After the first pass of the datapath `serving`, records it and removes the other datapath.
+/// After the initial sync, records the datapath `serving` in the state directory, and removes the other datapath.
 async fn complete_switch(
     serving: Kind,
     linux: LinuxConfig,

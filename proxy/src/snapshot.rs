@@ -34,15 +34,16 @@ pub const UNREACHABLE_ENDPOINTS: &str = kinds::UNREACHABLE_ENDPOINTS;
 /// Problems of the proxy as a whole. Services are reported one by one, when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// The first pass is in progress, and the datapath is not failing.
+    /// The initial sync is in progress, and the datapath is not failing.
     pub is_starting: bool,
-    /// All Services have been programmed once, and a pass has ended in which the kernel did not fail.
+    /// All Services have been programmed once, and a sync pass has ended in which the kernel did not fail.
     pub passed: bool,
     /// Since when kernel errors have kept this node from serving any Service. `None`: the datapath is not failing.
     pub failing_since: Option<Instant>,
     /// Current problems, such as operations that the kernel refused and that will be retried, or interference by another program.
     pub problems: Vec<Problem>,
-    /// For each family whose clients a firewall may drop, although too few have tried to be sure: the chains, and a rule to add.
+    /// For each IP family, a warning about firewall chains that may drop clients, with a rule to add. Too few clients
+    /// have tried to be sure.
     pub firewall: Vec<(Family, String)>,
     /// The Services that have lost new connections lately.
     pub losses: Arc<BTreeMap<ObjectKey, Loss>>,
@@ -75,7 +76,7 @@ impl Snapshot {
         })
     }
 
-    /// Whether clients may be sent to this node.
+    /// Whether clients may be sent to this node: the initial sync has succeeded, and the datapath has no lasting failure.
     pub fn is_well(&self, now: Instant) -> bool {
         let lasts = |since| now.saturating_duration_since(since) >= FAILURE_GRACE_PERIOD;
         self.passed && !self.failing_since.is_some_and(lasts)

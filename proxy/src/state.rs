@@ -1,7 +1,7 @@
-//! The proxy's view of Services, endpoints, Nodes, pools, the KubeProxyConfiguration and the node's surroundings, and which
-//! Services a change concerns.
+//! The proxy's view of Services, endpoints, Nodes, pools, the KubeProxyConfiguration and the node's network
+//! environment, and which Services a change concerns.
 //!
-//! It makes no decisions and holds no client and no socket. Services arrive with their addresses already assigned.
+//! The state makes no decisions and holds no client and no socket. Services arrive with their addresses already assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ pub(crate) use failed::FailedEndpoints;
 use outside::{Outside, has_unusual_port};
 use pools::Pools;
 
-/// The plans that must be recomputed.
+/// The Service plans that must be recomputed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Dirty {
     /// The Services to replan.
@@ -87,9 +87,9 @@ pub struct State {
     aggregates: BTreeSet<IpNet>,
     /// Nodes that became ready or unready.
     readiness_changed: BTreeSet<String>,
-    /// The rows of the peer table, with [`Nodes::unreachable`] applied.
+    /// The other nodes' liveness, with the endpoints on [`Nodes::unreachable`] marked Down.
     peers: Peers,
-    /// The peer table as the speaker published it.
+    /// The other nodes' liveness, as the speaker published it.
     published_peers: Peers,
     unreachable: BTreeSet<String>,
     failed: FailedEndpoints,
@@ -220,7 +220,7 @@ impl State {
         }
     }
 
-    /// Applies the peer table. Services become dirty if the state of one of their endpoints has changed.
+    /// Applies the other nodes' liveness. Services become dirty if the state of one of their endpoints has changed.
     pub(crate) fn set_peers(&mut self, published: Peers) {
         let peers = with_unreachable(published.clone(), &self.unreachable);
         self.published_peers = published;
@@ -262,7 +262,7 @@ impl State {
         is_new
     }
 
-    /// Whether timeouts or limits of the configuration changed since the last call.
+    /// Whether the configured IPVS timeouts, conntrack settings or excluded CIDRs have changed since the last call.
     pub fn take_tuning(&mut self) -> bool {
         std::mem::take(&mut self.tuning)
     }
@@ -311,7 +311,7 @@ impl State {
         }
     }
 
-    /// Takes the whole dirty set, including the backlog.
+    /// Takes all Services that need replanning, including those queued for later sync passes.
     pub fn take_dirty(&mut self) -> Dirty {
         let mut dirty = self.take_new();
         dirty.services.append(&mut self.backlog.take(usize::MAX));
@@ -319,7 +319,7 @@ impl State {
         dirty
     }
 
-    /// Takes the entries that became dirty since the last call, without the backlog.
+    /// Takes the Services that became dirty since the last call, without the backlog.
     fn take_new(&mut self) -> Dirty {
         let nodes = std::mem::take(&mut self.readiness_changed);
         if !nodes.is_empty() {
@@ -340,12 +340,12 @@ impl State {
         slices.map(|slice| slice.service.clone())
     }
 
-    /// Marks everything as dirty.
+    /// Marks all Services and the node-wide CIDRs for replanning.
     pub fn touch_everything(&mut self) {
         self.dirty = self.everything();
     }
 
-    /// Every Service and the ranges: the input of a full pass.
+    /// Every Service and the node-wide CIDRs: the input of a full sync.
     pub fn everything(&self) -> Dirty {
         Dirty {
             services: self.services.keys().cloned().collect(),
@@ -398,18 +398,19 @@ impl State {
             .is_some_and(|peer| peer.endpoints != PeerState::Up)
     }
 
-    /// The state of an endpoint in the peer table.
+    /// Whether the endpoints on this endpoint's node are Up, Suspect or Down.
     pub(crate) fn liveness(&self, endpoint: &Endpoint) -> PeerState {
         self.failure(endpoint)
             .map_or(PeerState::Up, |(_, state)| state)
     }
 
-    /// The node and the state of an endpoint that is not Up.
+    /// The node name and liveness state of a Suspect or Down endpoint. `None` if the endpoint is Up.
     pub(crate) fn failure(&self, endpoint: &Endpoint) -> Option<(&String, PeerState)> {
         self.failure_in(&self.peers, endpoint)
     }
 
-    /// An endpoint without a node name, such as an API server, is on the node that has its IP.
+    /// Looks up a failed endpoint's node and state in `peers`. An endpoint without a node name, such as an API server,
+    /// is on the node that has its IP.
     fn failure_in<'a>(
         &self,
         peers: &'a Peers,
@@ -495,7 +496,7 @@ impl State {
         self.external_ips
     }
 
-    /// The forwarding method of a Service at one of its external addresses.
+    /// The forwarding method (NAT or DSR) of a Service at one of its external addresses.
     pub fn forwarding(&self, service: &Service, addr: IpAddr) -> Forwarding {
         let named = service.annotations().forwarding;
         named
@@ -554,12 +555,12 @@ impl State {
         self.unknown_schedulers
     }
 
-    /// Whether the surroundings must be read before the next decision.
+    /// Whether the node's interfaces, neighbours and sockets must be read again before Services are planned.
     pub fn must_look(&self) -> bool {
         self.outside.is_stale()
     }
 
-    /// Whether the surroundings matter at all. They always do, because any node may have a bridge.
+    /// Whether plans depend on the node's network environment. Always true, because any node may have a bridge.
     #[doc(hidden)]
     pub fn looks(&self) -> bool {
         true
@@ -570,7 +571,7 @@ impl State {
         self.outside.bridges()
     }
 
-    /// Applies a reading of the surroundings. `taken` holds the addresses on `kube-ipvs0`. Affected Services become dirty.
+    /// Applies a reading of the node's network environment. `taken` holds the addresses on `kube-ipvs0`. Affected Services become dirty.
     pub fn see(&mut self, around: &Surroundings, taken: &BTreeSet<IpAddr>) {
         let (links_changed, listeners_changed) = self.outside.update(around);
         self.dirty.globals |= links_changed;
@@ -618,7 +619,7 @@ impl State {
         self.outside.is_seen_on_a_member(addr)
     }
 
-    /// Whether a host has begun to answer for an externalIP that a member had announced.
+    /// Whether a LAN host has begun to answer ARP or NDP for an externalIP that a member had announced.
     pub fn is_yielded_to_a_host(&self, addr: IpAddr) -> bool {
         self.hosts.contains(&addr) && self.outside.was_announced(addr)
     }
@@ -633,7 +634,7 @@ impl State {
         self.outside.listeners()
     }
 
-    /// Whether an interface of this node has an address that no stronger owner claims.
+    /// Whether an IP is assigned to one of this node's interfaces.
     pub fn is_interface_address(&self, addr: IpAddr) -> bool {
         self.ownership.owners(addr).any(|o| o == Owner::Interface)
     }
@@ -680,7 +681,7 @@ impl State {
         self.unknown_schedulers =
             self.unknown_schedulers + usize::from(is_unknown(&new)) - usize::from(is_unknown(&old));
         for place in self.ownership.set_service(old.as_deref(), new.as_deref()) {
-            // A Service takes precedence only over Services that name its address as an external one.
+            // A Service takes precedence only over Services that list its IP in `spec.externalIPs`.
             if let Place::Address(addr) = place {
                 let users = self.ownership.external(addr);
                 self.dirty.services.extend(users.cloned());
@@ -748,7 +749,7 @@ impl State {
         if every {
             self.dirty.globals |= moved;
             self.dirty.services.extend(self.services.keys().cloned());
-            // Whatever this node's addresses are now, its surroundings must be read again.
+            // This node's IPs or zone have changed, so its network environment must be read again.
             self.outside.invalidate();
         } else {
             self.owners_changed(&places);
@@ -773,7 +774,7 @@ impl State {
         }
     }
 
-    /// Marks everything as dirty. Existing entries are kept, because they may refer to deleted Services.
+    /// Marks all Services and CIDRs as dirty. Existing dirty entries are kept, because they may refer to deleted Services.
     fn all_changed(&mut self) {
         self.dirty.globals = true;
         self.dirty.services.extend(self.services.keys().cloned());

@@ -89,7 +89,7 @@ impl Listeners {
     pub fn add(&mut self, addr: SocketAddr, protocol: Protocol, only_v6: bool) {
         let ip = addr.ip().to_canonical();
         if self.connects_from(addr.port()).is_some() {
-            // No Service gets such a port anyway, and clients open and close sockets all the time.
+            // No Service gets an ephemeral port anyway, and clients open and close sockets all the time.
             return;
         }
         self.sockets.insert((protocol, addr.port(), ip));

@@ -14,7 +14,7 @@ use crate::linux::Traffic;
 use crate::linux::conntrack::{Entry, Filter, Phase};
 use crate::linux::ipvs::VirtualServerId;
 
-/// The limit on destination and endpoint pairs tracked between two readings. Other programs' rules may DNAT any destination.
+/// The limit on destination and endpoint pairs tracked between two accounting readings. Other programs' rules may DNAT any destination.
 const MAX_OUTCOMES: usize = 100_000;
 /// A connection counts as lost when its handshake has been pending for this long.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ type Sums = BTreeMap<VirtualServerId, Traffic>;
 /// The outcome under which a connection has been counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// The reply may still be in flight.
+    /// The endpoint's reply may still be in flight.
     Undecided,
     Lost,
     Completed,
@@ -61,9 +61,9 @@ pub(super) struct Ledger {
     waiting: HashMap<Id, Instant>,
     /// The sequence number of the conntrack dump that is running, or comes next.
     listing: u8,
-    /// The traffic of the previous dump's connections, as of that dump. `None` until the first dump has ended.
+    /// The traffic of the previous conntrack dump's connections, as of that dump. `None` until the first dump has ended.
     known_before: Option<Sums>,
-    /// The traffic of the previous dump's connections, as of their end or of the current dump.
+    /// The traffic of the previous conntrack dump's connections, as of their end or of the current dump.
     known_now: Sums,
     /// The traffic of the current conntrack dump's connections.
     listed: Sums,
@@ -120,7 +120,7 @@ impl Ledger {
         }
     }
 
-    /// Selects the connections that the datapath translates.
+    /// The conntrack filter for the connections that the datapath translates.
     pub(super) fn filter(&self) -> Filter<'static> {
         match self.datapath {
             Kind::Ipvs => Filter::Translated,
@@ -186,8 +186,8 @@ impl Ledger {
         );
     }
 
-    /// Ends a dump, and adds the traffic since the previous one. The pending events must have gone to `end` first. If an event was
-    /// missed, its virtual server loses at most the traffic of its long connections between two dumps.
+    /// Ends a conntrack dump, and adds the traffic since the previous one. The pending destroy events must have gone to `end` first. If an
+    /// event was missed, its virtual server loses at most the traffic of its long connections between two dumps.
     pub(super) fn finish_listing(&mut self) {
         for (id, before) in self.known_before.take().unwrap_or_default() {
             let now = self.known_now.get(&id).copied().unwrap_or_default();
@@ -203,7 +203,7 @@ impl Ledger {
         self.listing = self.listing.wrapping_add(1);
     }
 
-    /// Returns a connection's current verdict, and counts the outcome if the verdict has changed.
+    /// Returns a connection's current verdict (such as lost or completed), and counts the outcome if the verdict has changed.
     fn judge(&mut self, entry: &Entry, before: Option<Verdict>, is_overdue: bool) -> Verdict {
         let verdict = match (before, entry.phase) {
             (Some(settled @ (Verdict::Completed | Verdict::NotNew)), _) => return settled,
@@ -226,7 +226,7 @@ impl Ledger {
         verdict
     }
 
-    /// Moves the counts since the last call into `totals`.
+    /// Moves the traffic and connection outcome counts since the last call into `totals`.
     pub(super) fn add_to(&mut self, totals: &mut Totals) {
         self.open.shrink_to(self.open.len() * 2);
         let added = std::mem::take(&mut self.added);

@@ -33,7 +33,7 @@ pub(crate) struct Accounting {
 }
 
 impl Accounting {
-    /// Starts the accounting thread. If that fails or conntrack cannot be opened, logs a warning and returns `None`.
+    /// Starts the accounting thread. If the thread cannot start, or conntrack cannot be opened, logs a warning and returns `None`.
     pub(crate) fn start(datapath: Kind) -> Option<Self> {
         let flows = Flows::open(()).inspect_err(warn).ok()?;
         let ended = flows.destroy_events().inspect_err(warn).ok()?;
@@ -45,7 +45,7 @@ impl Accounting {
         Some(Self { totals, worker })
     }
 
-    /// Asks the thread to list the open connections. With a large table this returns at once, and the totals follow later.
+    /// Asks the accounting thread to dump conntrack. With a large conntrack table this returns at once, and the totals follow later.
     pub(crate) async fn list(&self) -> &Self {
         self.worker.ask().await;
         self

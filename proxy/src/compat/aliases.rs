@@ -12,7 +12,7 @@ pub use crate::datapath::rules::set::{
 pub use crate::plan::detection::warnings as doubts;
 
 names! {
-    // Counters that only the table of an earlier version has.
+    // Names of nftables counter sets that only an earlier ferrolb version creates.
     #[doc(hidden)]
     pub connections = "connections4", "connections6";
     #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! Planning and lowering in one value, without a loop or a kernel: for tests and benchmarks of these pure stages.
+//! Computes Service plans and their desired IPVS state, without a sync loop or a kernel. For tests and benchmarks.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -41,7 +41,7 @@ impl Desired {
         self.plans.claim(state);
     }
 
-    /// Ends adoption and frees the adopted firewall marks that no Service port has requested.
+    /// Frees the previous agent's firewall marks that no Service port has requested.
     pub fn adopted(&mut self) {
         self.lowered.adopted();
     }

@@ -29,17 +29,17 @@ pub enum Dropped {
 pub struct Filtered {
     family: Family,
     datapath: Kind,
-    /// The totals from the last call to [`Filtered::count`].
+    /// The request and reply totals from the last call to [`Filtered::count`].
     last: Option<(Arrivals, Attempts)>,
     /// How many requests to Service IPs have passed the firewall.
     passed: u64,
-    /// New connections that reached this node since the last one that passed the filters.
+    /// New connections that reached this node since the last one that passed the firewall.
     requests: u64,
-    /// Like `requests`, for NodePorts.
+    /// New NodePort connections that reached this node since the last one that passed the firewall.
     node_ports: u64,
     /// TCP connections whose reply was lost, since the last completed handshake.
     answers: u64,
-    /// The chains with a policy of DROP that requests pass, and how many connections had passed when they were first seen.
+    /// The chains with a policy of DROP that requests pass, and how many connections had passed when the chains were first seen.
     request_filters: (Vec<StrictChain>, u64),
 }
 
@@ -68,8 +68,8 @@ impl Filtered {
         self.family
     }
 
-    /// Adds the attempts since the last reading. In `answers`, `reached` counts the handshakes that stayed half open, and `passed` the
-    /// completed ones.
+    /// Adds the connection attempts since the last reading. In `answers`, `reached` counts the handshakes that stayed half open, and
+    /// `passed` the completed ones.
     fn add(&mut self, arrivals: Arrivals, answers: Attempts) {
         self.passed = self.passed.saturating_add(arrivals.addresses.passed);
         for (lost, new) in [

@@ -1,4 +1,4 @@
-//! The released entry point of hand-back.
+//! The hand-back entry point from earlier releases, kept for API compatibility.
 
 use ferrolb_api::hand_back::TaskEnds;
 use ferrolb_api::internal::{Peers, peer_channels};
@@ -8,7 +8,8 @@ use crate::hand_back::Status;
 use crate::inspections::Inspections;
 use crate::internal::{HandBackWiring, run_hand_back};
 
-/// Runs hand-back until the speaker ends. Without a peer table, a failed node counts as flushed, and loses its slots after five seconds.
+/// Runs connection hand-back until the speaker ends, without node liveness data. A failed node is treated like one whose nftables tables
+/// were flushed, and gets no more segments after five seconds.
 pub async fn run(
     me: &str,
     timer_scale: f64,

@@ -82,7 +82,7 @@ pub mod table {
         pub use crate::datapath::ipvs::rules::affinity::{HOME, MARKS, remember};
     }
 
-    /// The table of direct forwarding.
+    /// The nftables table of direct forwarding (DSR).
     pub mod direct {
         pub use crate::datapath::direct::rules::{
             BUCKETS, SECOND_CHANCE_TTL, TABLE, TCP_TIMEOUT, name, probe, table,

@@ -1,4 +1,4 @@
-//! Released items of `run` and `config`. The tests of `run` drive the sync loop through [`run`].
+//! Items kept for API compatibility in `run` and `config`. The tests of `run` drive the sync loop through [`run`].
 
 use std::net::IpAddr;
 use std::sync::Arc;

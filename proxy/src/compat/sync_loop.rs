@@ -1,4 +1,4 @@
-//! The released entry point of the sync loop, which has no peer table.
+//! The sync loop's entry point from earlier releases, which takes no node liveness updates.
 
 use ferrolb_api::change::Batch;
 use tokio::sync::{mpsc, watch};

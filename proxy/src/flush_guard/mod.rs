@@ -1,4 +1,4 @@
-//! Maintains [the tables](rules) that protect open connections between `nft flush ruleset` and its repair.
+//! Maintains [the nftables tables](rules) that protect open connections between `nft flush ruleset` and its repair.
 
 use crate::linux::netlink::NetlinkSocket;
 use crate::linux::nft::Nft;
@@ -7,9 +7,9 @@ use rules::{MARKS, guard, intact, unmark_element};
 
 pub(crate) mod rules;
 
-/// After this many consecutive checks find the proxy's tables intact, hand-back has repaired its tables too.
+/// After this many consecutive checks find the proxy's nftables tables intact, hand-back has repaired its tables too.
 const MIN_CLEAN_CHECKS: u32 = 2;
-/// The guard drops segments for at most this many checks, because an unknown segment may also be for one of the host's own sockets.
+/// After a ruleset flush, TCP segments unknown to conntrack are dropped for at most this many checks: they may be for a host socket.
 const MAX_CHECKS_WHILE_DROPPING: u32 = 12;
 
 /// Removes the table `ferrolb_intact`. The kernel removes the guard table when its netlink socket closes.
@@ -25,7 +25,7 @@ pub(crate) struct FlushGuard {
 }
 
 impl FlushGuard {
-    /// Creates both tables. Fails before Linux 5.12, where no table survives a flush.
+    /// Creates the flush guard's two nftables tables. Fails before Linux 5.12, where no table survives a ruleset flush.
     pub(crate) async fn start() -> Result<Self, KernelError> {
         let mut this = Self {
             guard: Nft::open(guard())?,
@@ -50,7 +50,8 @@ impl FlushGuard {
         self.intact.has_element(MARKS, &unmark_element()).await
     }
 
-    /// Stops dropping segments once the proxy's tables are restored. Call after each check of those tables; drop the guard on an error.
+    /// Stops dropping unknown TCP segments once the proxy's nftables tables are restored. Call after each check of
+    /// those tables; drop the guard on an error.
     pub(crate) async fn check(&mut self, are_whole: bool) -> Result<(), KernelError> {
         if self.intact.intact().await? && self.has_element().await? {
             return Ok(());
@@ -63,7 +64,7 @@ impl FlushGuard {
     }
 }
 
-/// Counts the table checks since a flush.
+/// Counts the checks of the proxy's nftables tables since a ruleset flush.
 #[derive(Debug, Default)]
 struct Repair {
     checks: u32,

@@ -11,16 +11,16 @@ use crate::linux::nft::rule::{
     Chain, Data, Element, Field, HookPoint, Key, Rule, SetDef, Table, Value, Verdict,
 };
 
-/// The kernel refuses a whole file of rules that names a table of another process. The space gets lost when `nft` reads its own listing,
-/// so a saved ruleset names another table, and still loads. The space also makes the nftables client set the owner flag.
+/// The guard table's name. The trailing space makes ferrolb's nftables client set the owner flag. The kernel refuses a ruleset file that
+/// names another process's table, but `nft` drops the space when it reads its own listing, so a saved ruleset still loads.
 const GUARD: &str = "ferrolb_flush_guard ";
 const INTACT: &str = "ferrolb_intact";
 pub(crate) const MARKS: &str = "marks";
 const UNMARK: &str = "unmark";
 
-/// The packet priority that serves as the mark.
+/// The `meta priority` value that marks a TCP segment as unknown to conntrack.
 const UNKNOWN: u32 = 0x00fd_0001;
-/// The hook priority of the first chain, ahead of every DNAT chain.
+/// The hook priority of the flush guard's first chain, ahead of every DNAT chain.
 const FIRST_PRIORITY: i32 = -193;
 const TCP: u32 = 6;
 const SYN: u32 = 0x02;
@@ -51,8 +51,8 @@ pub(crate) fn guard() -> Table {
     }
 }
 
-/// A flush empties all maps at once, and then unhooks the chains one by one. So this table acts through a map, and stops together with the
-/// maps of steering and hand-back.
+/// The table that clears the flush guard's drop mark. A ruleset flush empties all maps at once, and then unhooks the chains one by one. So
+/// this table acts through a map, and stops together with the maps of direct forwarding and hand-back.
 pub(crate) fn intact() -> Table {
     let marks = SetDef::plain(
         MARKS,
@@ -71,7 +71,7 @@ pub(crate) fn intact() -> Table {
     }
 }
 
-/// The only element of [`MARKS`].
+/// The only element of the verdict map [`MARKS`], which sends marked segments to the chain that clears the mark.
 pub(crate) fn unmark_element() -> Element {
     Element {
         key: [Key::Number(UNKNOWN)].into(),

@@ -1,4 +1,4 @@
-//! Computes the elements of one IP family's hand-back table: which neighbours get each VIP's unknown segments. Pure.
+//! Computes the set elements of one IP family's hand-back table: which nodes get each VIP's unknown TCP segments. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,9 +20,9 @@ use crate::linux::nft::rule::{Key, Value};
 struct Address {
     owner: Owner,
     slots: Slots,
-    /// Whether the address is in the set `ADDRESSES`.
+    /// Whether the VIP is in the nftables set `ADDRESSES`, which enables hand-back for the VIP.
     is_listed: bool,
-    /// Whether the address is in the set `BLOCKED`.
+    /// Whether the VIP is in the nftables set `BLOCKED`, because one of its hand-back targets returns no probes.
     is_blocked: bool,
 }
 
@@ -30,11 +30,11 @@ struct Address {
 pub(super) struct Desired {
     addresses: BTreeMap<IpAddr, Address>,
     lans: BTreeMap<InterfaceName, Slots>,
-    /// The per-LAN and per-neighbour elements, which all VIPs share.
+    /// The per-LAN and per-neighbour nftables set elements, which all VIPs share.
     shared: BTreeSet<Item>,
     stale: BTreeSet<IpAddr>,
     are_neighbours_stale: bool,
-    /// The addresses with a slot that will expire.
+    /// The VIPs with a hand-back target (slot) that will expire.
     expiring: BTreeSet<IpAddr>,
 }
 
@@ -60,7 +60,7 @@ fn address_items(ip: IpAddr, address: &Address) -> BTreeSet<Item> {
 }
 
 impl Desired {
-    /// Recovers the slots and neighbours from the table that the previous agent left.
+    /// Recovers the hand-back targets and neighbour nodes from the nftables table that the previous agent left.
     pub(super) fn adopt(found: &Elements) -> (Self, Neighbours) {
         let (mut desired, mut neighbours) = (Self::default(), Neighbours::default());
         for (map, elements) in found {
@@ -91,19 +91,19 @@ impl Desired {
         self.stale.insert(ip);
     }
 
-    /// Marks everything as stale, after a change of the neighbours or the LANs.
+    /// Marks all hand-back set elements as stale, after a change of the neighbour nodes or the LANs.
     pub(super) fn touch_all(&mut self) {
         self.stale.extend(self.addresses.keys());
         self.are_neighbours_stale = true;
     }
 
-    /// Marks the slots that may have expired as stale.
+    /// Marks for recomputation the VIPs and LANs whose hand-back targets may have expired.
     pub(super) fn touch_expiring(&mut self) {
         self.stale.append(&mut self.expiring);
         self.are_neighbours_stale |= self.lans.values().any(Slots::any_expires);
     }
 
-    /// Recomputes the stale elements, and returns the operations that update the table.
+    /// Recomputes the stale set elements, and returns the operations that update the hand-back table.
     pub(super) fn renew(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> Vec<Op> {
         let mut ops = Vec::new();
         if self.are_neighbours_stale {
@@ -121,7 +121,7 @@ impl Desired {
         ops
     }
 
-    /// Renews the slots of the stale VIPs. The current owner gets a slot before the VIP moves, so a failover needs no update.
+    /// Recomputes the stale VIPs' hand-back targets. The current owner is a target before the VIP moves, so a failover needs no update.
     fn renew_addresses(
         &mut self,
         neighbours: &Neighbours,
@@ -143,8 +143,8 @@ impl Desired {
         for ip in std::mem::take(&mut self.stale) {
             let address = self.addresses.entry(ip).or_default();
             let before = address_items(ip, address);
-            // A VIP that only BGP announces has no owner. Neighbours do not list it, so they would reset its segments instead of
-            // returning them.
+            // A VIP that only BGP announces has no owner. Other nodes do not list the VIP, so they would reset its TCP
+            // segments instead of returning them.
             if address.owner.is_none() && before.is_empty() {
                 self.addresses.remove(&ip);
                 continue;
@@ -184,7 +184,8 @@ impl Desired {
         }
     }
 
-    /// Renews the elements of each LAN. Its slots are for neighbours that were out of touch, until their reports have had time to arrive.
+    /// Recomputes and returns each LAN's set elements. A LAN's hand-back targets are the nodes that may have announced a VIP unnoticed,
+    /// until their connection reports have had time to arrive.
     fn renew_lans(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> BTreeSet<Item> {
         let (mut before, mut items) = (std::mem::take(&mut self.lans), BTreeSet::new());
         let usable = neighbours.usable();
@@ -212,12 +213,12 @@ impl Desired {
         items
     }
 
-    /// Whether there is at least one VIP and one neighbour. Otherwise the table is not needed.
+    /// Whether there is at least one VIP and one neighbour node. Otherwise the hand-back table is not needed.
     pub(super) fn needs_table(&self) -> bool {
         !self.addresses.is_empty() && !self.shared.is_empty()
     }
 
-    /// The neighbours that get unknown segments for these VIPs, through a VIP slot or a LAN slot.
+    /// The IPs of the neighbour nodes to which unknown TCP segments for the VIPs in `about` are handed back.
     pub(super) fn asked(&self, about: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         let addresses = about.iter().filter_map(|ip| self.addresses.get(ip));
         let all = addresses

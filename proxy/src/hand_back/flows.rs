@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use crate::linux::KernelError;
 use crate::linux::conntrack::{Dump, Filter, Flows, Phase};
 
-/// The maximum number of route lookups in one count. Further clients are treated as external.
+/// The maximum number of route lookups in one connection count. Further clients are treated as external.
 const MAX_ROUTE_LOOKUPS: usize = 4096;
 
 /// The number of flows per VIP. VIPs without flows are omitted.
@@ -23,7 +23,7 @@ pub type Counts = Result<BTreeMap<IpAddr, usize>, KernelError>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ended {
     Stay,
-    /// Deletes the entries. They would capture a later connection from the same port, whose SYN another node has taken.
+    /// Deletes the conntrack entries. They would capture a later connection from the same port, whose SYN another node has taken.
     Delete,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn start(
             }
         });
         listed.await?;
-        // An entry that is not deleted expires within two minutes.
+        // A conntrack entry that is not deleted expires within two minutes.
         let _ = flows.delete(&deletions).await;
         Ok(counts)
     };

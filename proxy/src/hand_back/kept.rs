@@ -24,11 +24,12 @@ pub(super) struct Kept {
     own: BTreeSet<IpAddr>,
     /// The VIPs that have had no owner since the agent started.
     unowned: BTreeSet<IpAddr>,
-    /// The former VIPs, each with its number of consecutive empty counts. Before the first count: every VIP that this node does not own.
+    /// This node's former VIPs, each with the number of consecutive conntrack scans that found no connection to the VIP. Before the first
+    /// scan: every VIP that this node does not own.
     former: BTreeMap<IpAddr, u8>,
-    /// How many connections the last count has found. `None` before the first count.
+    /// How many connections to former VIPs the last conntrack scan found. `None` before the first scan.
     connections: Option<usize>,
-    /// When a VIP last left this node. `None` once a full count has run since.
+    /// When a VIP last left this node. `None` once a full connection count has run since.
     moved: Option<Instant>,
     began: Instant,
     earliest: Instant,
@@ -98,7 +99,7 @@ impl Kept {
         has_work.then_some(self.due.max(self.earliest))
     }
 
-    /// Returns the VIPs to count, and whether this is the first count after a move or after startup.
+    /// Returns the VIPs whose connections to count, and whether this is the first count after a VIP move or after startup.
     pub(super) fn begin_count(&mut self, now: Instant) -> (BTreeSet<IpAddr>, bool) {
         self.began = now;
         self.due = now + MAX_COUNT_INTERVAL;
@@ -107,7 +108,7 @@ impl Kept {
 
     pub(super) fn end_count(&mut self, counts: &BTreeMap<IpAddr, usize>, now: Instant) {
         for (address, empty_counts) in &mut self.former {
-            // An address that stays without an owner is announced by BGP, or not at all.
+            // A VIP that stays without an owner is announced by BGP, or not at all.
             let matters = self.connections.is_none() || !self.unowned.contains(address);
             if matters && counts.contains_key(address) {
                 *empty_counts = 0;
@@ -133,7 +134,7 @@ impl Kept {
         Report::Kept(buckets)
     }
 
-    /// How many connections still pass through this node. `None` until a count has run after the node's last VIP left.
+    /// How many connections to former VIPs pass through this node. `None` until conntrack is scanned after the node's last VIP left.
     pub(super) fn connections(&self) -> Option<usize> {
         if !self.own.is_empty() || self.moved.is_some() {
             return None;

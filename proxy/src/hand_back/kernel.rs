@@ -8,16 +8,17 @@ use crate::linux::nft::rule::{Family, Table};
 
 const TCP_LOOSE: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_loose";
 
-/// The nftables statement that sends a segment to a neighbour.
+/// The nftables statement that sends a TCP segment to a neighbour node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
     Dup,
     Fwd,
 }
 
-/// The method of an earlier agent's tables, or else the best method that the kernel supports. Loads modules, and changes nothing else.
+/// Chooses `dup` or `fwd`: the statement in an earlier agent's hand-back tables, or else the best one that the kernel supports. Loads
+/// kernel modules, and changes nothing else.
 pub(super) async fn method() -> Result<Method, KernelError> {
-    // The kernel pauses after a trial transaction, and the proxy's first pass would wait for that.
+    // Look for existing tables first: the kernel pauses after a trial nftables transaction, which would delay the proxy's first sync.
     for table in all_tables() {
         let method = if table.is_netdev() {
             Method::Fwd
@@ -42,13 +43,13 @@ async fn try_table(table: Table) -> Result<(), KernelError> {
     nft.check().await
 }
 
-/// The warning for a kernel that supports no method of hand-back.
+/// Returns a warning if the kernel supports neither nftables `dup` nor `fwd` for connection hand-back.
 pub async fn missing_hand_back() -> Option<String> {
     let error = method().await.err()?;
     matches!(error, KernelError::Missing { .. }).then(|| super::table::unavailable(&error))
 }
 
-/// Removes the tables, if there are any.
+/// Removes the hand-back nftables tables, if there are any.
 pub(crate) async fn remove() -> Result<(), KernelError> {
     for table in all_tables() {
         Nft::open(table)?.delete_if_present().await?;
@@ -56,7 +57,7 @@ pub(crate) async fn remove() -> Result<(), KernelError> {
     Ok(())
 }
 
-/// Opens the table of one family, with the rules that suit conntrack's settings.
+/// Opens the hand-back nftables table of one IP family, with the rules that suit conntrack's settings.
 pub(super) fn open(family: Family, method: Method) -> Result<Nft<NetlinkSocket>, KernelError> {
     let is_strict = std::fs::read(TCP_LOOSE).is_ok_and(|value| value.starts_with(b"0"));
     Nft::open(match method {

@@ -1,8 +1,9 @@
 //! Hand-back: a VIP's owner sends unknown TCP segments to the previous owners, so that connections survive a VIP move.
 //! Hand-back is independent of the datapath, and also works alongside another proxy. See docs/design/hand-back.md. Internal.
 //!
-//! `neighbours` tracks the usable nodes, and `desired` assigns their `slots`. `table` programs the slots for one IP family. `kept` picks
-//! the former VIPs that this node reports to the others, from the counts of [`flows`]. `task` is the event loop.
+//! `neighbours` tracks the usable nodes, and `desired` assigns their `slots` (positions in the search order). `table`
+//! programs the slots for one IP family. `kept` picks the former VIPs that this node reports to the others, from the
+//! counts of [`flows`]. `task` is the event loop.
 
 mod desired;
 pub mod flows;
@@ -24,7 +25,8 @@ pub use crate::compat::hand_back::run;
 pub struct Status {
     /// Other nodes can hand connections back to this one.
     pub is_on: bool,
-    /// How many connections still pass through this node. `None`: the node announces a VIP, or has not counted since its last VIP left.
+    /// How many connections still pass through this node. `None`: the node announces a VIP, or has not counted
+    /// connections since its last VIP left.
     pub connections: Option<usize>,
     /// Warnings that explain why a VIP move may reset connections.
     pub notes: Vec<String>,

@@ -1,7 +1,7 @@
-//! The neighbours of one IP family: their state in the peer table, and their path probes. Pure.
+//! Tracks the liveness and hand-back path probes of the neighbour nodes in one IP family. Pure.
 //!
-//! A returned probe shows that the neighbour has the table, and that the LAN carries a client's packet both ways. Lost probes count only
-//! while the neighbour is Up. They are counted and not timed, so a stall of this node loses none.
+//! A returned probe shows that the neighbour has the hand-back table, and that the LAN carries a client's packet both ways. Lost probes
+//! count only while the neighbour is Up. They are counted and not timed, so a stall of this node loses none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,29 +10,29 @@ use std::sync::Arc;
 use ferrolb_api::hand_back::{Neighbour, Report};
 use ferrolb_api::internal::{PeerState, Peers};
 
-/// After this many lost probes in a row, a neighbour without an agent is reported as flushed.
+/// After this many lost probes in a row, a neighbour node without a running agent is reported to have lost its nftables tables.
 const FLUSHED_AFTER: u32 = 2;
 /// After this many lost probes in a row, the path to a neighbour counts as blocked.
 pub(super) const BLOCKED_AFTER: u32 = 6;
-/// After this many lost probes in a row, a neighbour that is flushed or is not a member loses its slots.
+/// After this many lost probes in a row, hand-back stops using a node that has lost its nftables tables or has left the cluster.
 pub(super) const REMOVED_AFTER: u32 = 10;
-/// The number of rounds between two probes after [`REMOVED_AFTER`].
+/// The number of probe rounds between two probes to a neighbour node that has lost [`REMOVED_AFTER`] probes in a row.
 const SLOW_PROBE_INTERVAL: u32 = 8;
 
 #[derive(Debug, Default)]
 struct Entry {
     neighbour: Neighbour,
-    /// False if the neighbour has left, or was only found in the table of an earlier agent.
+    /// False if the neighbour has left the cluster, or was only found in the hand-back table of an earlier agent.
     is_member: bool,
     state: PeerState,
-    /// Both nodes were settled and Up since the last round, so this node has seen the neighbour's claims.
+    /// Both nodes were settled and Up since the last probe round, so this node has seen which VIPs the neighbour announces.
     is_in_touch: bool,
-    /// The rounds since the first probe that has not come back.
+    /// The number of probe rounds since the first probe that has not come back.
     unanswered: u32,
-    /// The kernel's count of returned probes in the last round.
+    /// The nftables counter of the probes that this neighbour has returned, as of the last probe round.
     returned: Option<u64>,
     has_ever_returned: bool,
-    /// The latest probe has come back.
+    /// The latest probe to this neighbour has come back.
     is_verified: bool,
 }
 
@@ -41,7 +41,7 @@ impl Entry {
         self.neighbour.is_alive && self.neighbour.report == Report::Starting
     }
 
-    /// Whether the neighbour has stopped returning probes while no agent can repair its table.
+    /// Whether the neighbour has stopped returning probes while no agent can repair its hand-back table.
     fn is_flushed(&self) -> bool {
         !self.neighbour.is_alive && self.has_ever_returned && self.has_lost(FLUSHED_AFTER)
     }
@@ -59,7 +59,7 @@ impl Entry {
         !self.is_verified || !self.is_in_touch || !self.neighbour.is_alive
     }
 
-    /// The facts on which the table's elements depend.
+    /// The neighbour's properties that affect the hand-back table: whether the neighbour is usable, in touch, and blocked.
     fn summary(&self) -> [bool; 3] {
         [
             self.is_usable(),
@@ -69,7 +69,7 @@ impl Entry {
     }
 }
 
-/// The outcome of a round of probes.
+/// The outcome of a round of hand-back path probes.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     /// The members that have returned a probe since the previous round.
@@ -81,14 +81,14 @@ pub(super) struct Round {
 pub(super) struct Neighbours(BTreeMap<IpAddr, Entry>);
 
 impl Neighbours {
-    /// Records a neighbour from the table of an earlier agent.
+    /// Records a neighbour node from the hand-back table of an earlier agent.
     pub(super) fn adopt(&mut self, address: IpAddr, interface: &str, mac: [u8; 6]) {
         let neighbour = &mut self.0.entry(address).or_default().neighbour;
         neighbour.mac = mac;
         neighbour.interfaces.push(interface.to_owned());
     }
 
-    /// Applies the speaker's view. A neighbour that is missing from it stays while it returns probes, unless it has a new IP.
+    /// Applies the speaker's list of neighbour nodes. An unlisted neighbour stays while it returns probes, unless it has a new IP.
     pub(super) fn set(&mut self, members: BTreeMap<IpAddr, Neighbour>, peers: &Peers) {
         self.0.retain(|address, entry| {
             entry.is_member = members.contains_key(address);
@@ -125,7 +125,7 @@ impl Neighbours {
         }
     }
 
-    /// Records that this node was paused or cut off, so any neighbour may have borrowed its VIPs.
+    /// Records that this node was paused or cut off, so any neighbour may have taken over this node's VIPs.
     pub(super) fn lose_touch(&mut self) {
         for entry in self.0.values_mut() {
             entry.is_in_touch = false;
@@ -138,7 +138,7 @@ impl Neighbours {
             .map(|(address, entry)| (*address, &entry.neighbour))
     }
 
-    /// The neighbours that may have a slot.
+    /// The neighbour nodes to which TCP segments may be handed back, by IP.
     pub(super) fn usable(&self) -> BTreeMap<IpAddr, &Neighbour> {
         let all = self.0.iter().filter(|(_, entry)| entry.is_usable());
         all.map(|(address, entry)| (*address, &entry.neighbour))
@@ -152,19 +152,20 @@ impl Neighbours {
             .is_some_and(|entry| entry.is_usable() && !entry.is_in_touch)
     }
 
-    /// Whether a search through these neighbours may end at a filter. While one is Suspect, clients must wait for it instead.
+    /// Whether a packet filter seems to block hand-back to a node in `path`. False while one is Suspect: clients must wait for that node.
     pub(super) fn is_blocked(&self, path: impl Iterator<Item = IpAddr>) -> bool {
         let path = Vec::from_iter(path.filter_map(|address| self.0.get(&address)));
         path.iter().all(|entry| entry.state == PeerState::Up)
             && path.iter().any(|entry| entry.has_lost(BLOCKED_AFTER))
     }
 
-    /// Whether a round is needed even though no segment was handed back.
+    /// Whether a probe round is needed even though no segment was handed back.
     pub(super) fn any_needs_probe(&self) -> bool {
         self.0.values().any(Entry::needs_probe)
     }
 
-    /// Records the kernel's counts of `returned` probes, and sends the next probes. `asked` has the neighbours that are getting segments.
+    /// Records the kernel's counts of `returned` probes, and sends the next probes. `asked` has the neighbours that are
+    /// getting handed-back segments.
     pub(super) fn probe(
         &mut self,
         returned: &BTreeMap<IpAddr, u64>,
@@ -176,7 +177,7 @@ impl Neighbours {
             let before = entry.summary();
             let count = returned.get(address).copied().unwrap_or(0);
             entry.has_ever_returned |= count > 0;
-            // The first count may be left from an earlier agent.
+            // The first probe counter value may be left from an earlier agent.
             if entry
                 .returned
                 .replace(count)
@@ -206,12 +207,12 @@ impl Neighbours {
         round
     }
 
-    /// The members that have just lost their tables while their agents are away.
+    /// The members that have just lost their nftables tables while their agents are not running.
     pub(super) fn flushed(&self) -> impl Iterator<Item = Arc<str>> {
         self.members(|entry| entry.is_flushed() && entry.is_usable())
     }
 
-    /// The members whose agents run, but whose probes are lost.
+    /// The members whose agents run, but that return no hand-back probes.
     pub(super) fn blocked(&self) -> impl Iterator<Item = Arc<str>> {
         self.members(|entry| entry.neighbour.is_alive && entry.has_lost(BLOCKED_AFTER))
     }

@@ -22,11 +22,11 @@ use crate::linux::nft::rule::Statement::{
 use crate::linux::nft::rule::{Chain, Data, Family, HookPoint, NEXT_HOP, Rule, SetDef, Table, ct};
 
 pub(crate) const TABLE: &str = "ferrolb_hand_back";
-/// The maps from a VIP to a neighbour, in search order.
+/// The names of the nftables maps from a VIP to a neighbour node, in the order in which hand-back tries them.
 pub(crate) const ADDRESS_SLOTS: [&str; 8] = [
     "ask1", "ask2", "ask3", "ask4", "ask5", "ask6", "ask7", "ask8",
 ];
-/// The maps from an interface to a neighbour, searched after `ADDRESS_SLOTS`.
+/// The names of the nftables maps from an interface to a neighbour node, searched after `ADDRESS_SLOTS`.
 pub(crate) const LAN_SLOTS: [&str; 3] = ["lan1", "lan2", "lan3"];
 pub(crate) const ADDRESSES: &str = "addresses";
 pub(crate) const OWN: &str = "own";
@@ -34,21 +34,23 @@ pub(crate) const MEMBERS: &str = "members";
 pub(crate) const BACK: &str = "back";
 pub(crate) const RETURNED: &str = "returned";
 pub(crate) const SEARCH: &str = "search";
-/// The VIPs whose searches include a neighbour that returns no probes.
+/// The name of the nftables set of VIPs with a hand-back target that returns no probes.
 pub(crate) const BLOCKED: &str = "blocked";
 const SEEN: &str = "seen";
 const RECENT: &str = "recent";
 const UNKNOWN: &str = "unknown";
 
-/// The elements of [`OWN`] expire after this many seconds, so that a table whose agent is gone stops acting on stale data.
+/// The elements of the set [`OWN`] expire after this many seconds, so that a hand-back table whose agent is gone stops
+/// acting on stale data.
 pub(crate) const OWN_TIMEOUT: u32 = 900;
-/// A segment is stuck if the client repeats it after this many seconds.
+/// A handed-back TCP segment is stuck if the client retransmits it after this many seconds.
 const RECENT_TIMEOUT: u32 = 3;
-/// A segment is forgotten after this many seconds, so that keepalives, which commonly repeat after 15 s or more, do not count as stuck.
+/// A handed-back TCP segment is forgotten after this many seconds, so that keepalives, which commonly repeat after 15 s
+/// or more, do not count as stuck.
 const SEEN_TIMEOUT: u32 = 14;
-/// The TTL of a probe. A node without this table does not return a probe, because it is for that node's own address.
+/// The TTL of a hand-back path probe. A node without the hand-back table returns no probe, because the probe is for that node's own IP.
 pub(crate) const PROBE_TTL: u8 = 3;
-/// The TTL of the first slot. It is high enough that a segment still reaches a pod after the last slot.
+/// The TTL of a segment that is offered to the first hand-back target. High enough to still reach a pod after the last target.
 const FIRST_TTL: u32 = 32;
 /// The hook priority: after conntrack (-200), and before the mangle (-150) and NAT chains.
 const PRIORITY: i32 = -190;
@@ -126,8 +128,8 @@ fn prerouting(h: &Headers, is_loose: bool) -> Chain {
         &[Masked(CtState, ct::NEW | ct::INVALID, 0), ACCEPT],
     )];
     if is_loose {
-        // With loose tracking, a plain segment is invalid only if its connection is known here. If it were returned, the node that asks
-        // would pick the connection up, and its endpoint would reset it.
+        // With loose conntrack, a plain segment is invalid only if its connection is known here. If the segment were returned, the VIP's
+        // owner would pick the connection up, and its endpoint would reset the connection.
         let is_plain = Masked(TCP_FLAGS, SYN | FIN_OR_RST, 0);
         rules.push(rule(
             "known, but outside the window",
@@ -147,7 +149,7 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
     let is_for_another = InSet(&[InputInterface, DESTINATION_MAC], OWN, false);
     let to_sender = FromMap(next_hop, &[InputInterface, SOURCE_MAC], BACK);
     let (is_marked, is_odd) = (Below(h.ttl, FIRST_TTL), HasAny(h.ttl, 1));
-    // Direct forwarding returns a packet with the TTL 1, and would take it for a new question if it came back.
+    // Direct forwarding returns a packet with TTL 1, and would mistake the packet for a new offer if hand-back sent it back.
     let is_not_steered = Above(h.ttl, LAST_HOP);
     let is_of_a_member = InSet(&[SOURCE_MAC], MEMBERS, true);
     let rules = vec![
@@ -170,7 +172,7 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
             "a probe of this node",
             &[h.is_probe, CountBy(h.address, RETURNED), DROP],
         ),
-        // A segment keeps its low TTL on its way to a pod.
+        // A handed-back segment keeps its low TTL on its way to a pod, so the destination must be checked too.
         rule(
             "for no announced address",
             &[InSet(h.address, ADDRESSES, false), ACCEPT],
@@ -199,7 +201,8 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
     regular(UNKNOWN, rules)
 }
 
-/// The chain that offers a segment to the neighbours in turn. A segment that none of them knows continues to this node's proxy.
+/// The chain that offers an unknown TCP segment to the neighbour nodes in turn. A segment that none of them knows
+/// continues to this node's proxy.
 fn search(h: &Headers, next_hop: Selector) -> Chain {
     let by_address = ADDRESS_SLOTS.map(|map| FromMap(next_hop, h.address, map));
     let by_lan = LAN_SLOTS.map(|map| FromMap(next_hop, &[InputInterface], map));
@@ -215,9 +218,11 @@ fn search(h: &Headers, next_hop: Selector) -> Chain {
     regular(SEARCH, rules)
 }
 
-/// A filter may drop probes and still pass connections. So the search for a segment ends only if the client also keeps repeating it.
+/// The rules that stop handing a TCP segment back. A firewall may drop probes and still pass connections, so the client must also keep
+/// retransmitting the segment.
 fn give_up_if_stuck(h: &Headers) -> [Rule; 3] {
-    // `nft` cannot reload a set of plain integers, so the key is a hash, passed through the priority. A second hash guards against collisions.
+    // `nft` cannot reload a set of plain integers, so the key is a hash, passed through `meta priority`. A second hash
+    // guards against collisions.
     const KEY: &[Selector] = &[Sport, Priority];
     let inputs: [&[Selector]; 2] = match h.family {
         Family::V4 => [&[TCP_HEADER, IPV4_LENGTH], &[IPV4_LENGTH, TCP_HEADER]],

@@ -1,6 +1,7 @@
-//! The ordered neighbours to which unknown segments are offered, for one VIP or one LAN. Pure.
+//! The ordered neighbour nodes to which unknown TCP segments are offered, for one VIP or one LAN. Pure.
 //!
-//! A neighbour keeps its slot. A segment may wait for seconds at a paused node, and its search must not skip one that has changed places.
+//! A slot is a position in that order. A node keeps its slot: a segment may wait for seconds at a paused node, and must not then skip a
+//! node that has changed places.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::hand_back::{Neighbour, Report};
 
-/// How long a neighbour keeps a slot that no longer seems needed, because its report may be late.
+/// How long a node stays a hand-back target after it no longer seems needed, because its report of open connections may be late.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -18,7 +19,7 @@ struct Slot {
     expires: Option<Instant>,
 }
 
-/// The occupied slots, the oldest first.
+/// The hand-back targets of one VIP or LAN, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Slots(Vec<Slot>);
 
@@ -32,7 +33,7 @@ impl Slots {
         });
     }
 
-    /// Each neighbour, with the map of its slot.
+    /// Each hand-back target, as the name of its nftables map and the node's IP.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'static str, IpAddr)> {
         self.0.iter().map(|slot| (slot.map, slot.neighbour))
     }
@@ -41,7 +42,7 @@ impl Slots {
         self.0.iter().any(|slot| slot.expires.is_some())
     }
 
-    /// Gives a slot among `maps` to each `wanted` neighbour. If all are taken, only the `owner` replaces another.
+    /// Assigns one of the nftables `maps` to each `wanted` neighbour node. If all maps are taken, only the VIP's `owner` evicts a node.
     pub(super) fn renew(
         &mut self,
         maps: &[&'static str],
@@ -72,7 +73,7 @@ impl Slots {
                 let unwanted = self.0.iter().position(|slot| slot.expires.is_some());
                 self.0.remove(unwanted.unwrap_or(0));
             }
-            // The last free slot is taken, so the latest owner, which has the most connections, is usually asked first.
+            // Take the last free map, so that the VIP's latest owner, which has the most connections, is usually tried first.
             let is_free = |map: &&&str| self.iter().all(|(taken, _)| taken != **map);
             if let Some(map) = maps.iter().rfind(is_free) {
                 self.insert(map, *neighbour);

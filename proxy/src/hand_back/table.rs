@@ -23,12 +23,12 @@ use crate::linux::{KernelError, Op};
 use crate::meter::Meter;
 use crate::reconciler::Reconciler;
 
-/// The start of each status note which warns that moves reset connections.
+/// The start of each status note which warns that VIP moves reset connections.
 pub const HAND_BACK_NOTE: &str = "hand-back";
 const DISCARD_PORT: u16 = 9;
 const AUDIT_INTERVAL: Duration = Duration::from_secs(45);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The elements that expire are renewed at this interval.
+/// The interval at which the hand-back table's expiring set elements are renewed.
 const WRITE_INTERVAL: Duration = Duration::from_secs(OWN_TIMEOUT as u64 / 3);
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) struct HandBackTable<S> {
     table: Reconciler<Nft<S>>,
     desired: Desired,
     neighbours: Neighbours,
-    /// The LAN interfaces by index. A `netdev` table must be hooked to an interface again if that is recreated.
+    /// The LAN interfaces by index. A `netdev` table must be hooked again to a recreated interface.
     devices: BTreeMap<u32, String>,
     was_needed: bool,
     error: Option<KernelError>,
@@ -47,7 +47,7 @@ pub(super) struct HandBackTable<S> {
 }
 
 impl<S: Socket> HandBackTable<S> {
-    /// Adopts the table that the previous agent left, without changing the kernel.
+    /// Adopts the hand-back table that the previous agent left, without changing the kernel.
     pub(super) async fn open(
         family: Family,
         nft: Nft<S>,
@@ -83,7 +83,7 @@ impl<S: Socket> HandBackTable<S> {
         self.desired.touch_all();
     }
 
-    /// See [`Neighbours::lose_touch`].
+    /// Records that this node was paused or cut off, so any neighbour may have taken over this node's VIPs.
     pub(super) fn lose_touch(&mut self) {
         self.neighbours.lose_touch();
         self.desired.touch_all();
@@ -133,7 +133,7 @@ impl<S: Socket> HandBackTable<S> {
         self.table.commit(ops).await
     }
 
-    /// Gives the table its rules and exactly the desired elements, and renews the elements that expire.
+    /// Gives the hand-back table its rules and exactly the desired set elements, and renews the elements that expire.
     async fn write(&mut self) -> Result<(), KernelError> {
         self.table.restore().await?;
         let (mut ops, none) = (Vec::new(), BTreeSet::new());
@@ -155,7 +155,7 @@ impl<S: Socket> HandBackTable<S> {
         self.was_needed && self.error.is_none()
     }
 
-    /// Looks for changes by other programs, which the next sync repairs. Returns whether the table is in force and intact.
+    /// Returns true if the hand-back table is installed and no other program has changed it. The next sync repairs any change.
     pub(super) async fn check(&mut self, now: Instant) -> bool {
         if self.is_in_force() && !self.table.check().await && now >= self.next_audit {
             self.next_audit = now + AUDIT_INTERVAL;
@@ -164,7 +164,7 @@ impl<S: Socket> HandBackTable<S> {
         self.is_in_force() && self.table.is_trusted()
     }
 
-    /// Checks the table, and begins a round of probes. `own` has this node's VIPs. Returns the members that returned a probe.
+    /// Checks the hand-back table, and begins a round of probes. `own` has this node's VIPs. Returns the members that returned a probe.
     pub(super) async fn tick(
         &mut self,
         socket: &ProbeSocket,
@@ -208,7 +208,7 @@ impl<S: Socket> HandBackTable<S> {
                 .iter()
                 .filter(|lan| to.interfaces.contains(&lan.name))
             {
-                // A stateful filter passes only the datagram, and a stateless one may pass only the SYN-ACK.
+                // A stateful filter passes only the UDP probe, and a stateless one may pass only the SYN-ACK probe.
                 for protocol in [Protocol::Udp, Protocol::Tcp] {
                     // A probe that cannot be sent counts as lost.
                     let _ = socket.send(

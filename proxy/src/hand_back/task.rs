@@ -1,4 +1,4 @@
-//! The hand-back event loop: watches the speaker and the peer table, and reports to both.
+//! The hand-back event loop: watches the speaker and the peer liveness table, and reports to both.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::inspections::Inspections;
 use crate::linux::KernelError;
 use crate::linux::netlink::{NetlinkSocket, refused};
 
-/// The interval between two rounds of checks and probes.
+/// The interval between two rounds of hand-back table checks and path probes.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
 type Tables = [HandBackTable<NetlinkSocket>; 2];
@@ -30,17 +30,17 @@ type Tables = [HandBackTable<NetlinkSocket>; 2];
 pub struct HandBackWiring {
     /// The channels to and from the speaker, for VIP owners, neighbours and reports.
     pub speaker: TaskEnds,
-    /// The peer table.
+    /// Supplies the other nodes' liveness, and takes the results of path probes.
     pub peer_feed: PeerFeed,
     /// Whether MetalLB's speaker runs on this node too, and may attract any VIP.
     pub has_other_speaker: Option<watch::Receiver<bool>>,
-    /// Publishes the status.
+    /// Publishes the hand-back status.
     pub status: watch::Sender<Status>,
-    /// Requests for a fresh status.
+    /// Requests for a fresh hand-back status.
     pub asked: Inspections,
 }
 
-/// Runs hand-back until the speaker ends, and leaves the tables to the next agent.
+/// Runs hand-back until the speaker ends, and leaves the nftables tables to the next agent.
 pub async fn run_hand_back(me: &str, timer_scale: f64, mut wiring: HandBackWiring) {
     let round = ROUND_INTERVAL.mul_f64(timer_scale.max(1.0));
     wiring
@@ -50,7 +50,7 @@ pub async fn run_hand_back(me: &str, timer_scale: f64, mut wiring: HandBackWirin
         tracing::warn!("{}", unavailable(&error));
         wiring.speaker.report.send_replace(Report::Absent);
         let mut status = Status::default();
-        // An announcer may run without CAP_NET_ADMIN on purpose.
+        // An agent that only announces VIPs may run without CAP_NET_ADMIN on purpose.
         if !matches!(error, KernelError::Permission { .. }) {
             status.notes.push(unavailable(&error));
         }
@@ -73,14 +73,14 @@ async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result
     let (mut count, mut count_error) = (None, None);
     loop {
         let next_count = kept.next_count().filter(|_| count.is_none());
-        // There is no view while this node is starting or cut off. The slots of its VIPs then stay as they are.
+        // The speaker publishes no cluster view while this node is starting or cut off. The VIPs' hand-back targets then stay unchanged.
         tokio::select! {
             changed = speaker.view.changed() => {
                 if changed.is_err() {
                     return Ok(());
                 }
                 let before = std::mem::replace(&mut view, speaker.view.borrow_and_update().clone());
-                // An immediate probe finds a flush sooner on a node whose agent has just left.
+                // An immediate probe finds an nftables flush sooner on a node whose agent has just left.
                 if alive_neighbours(view.as_deref()) < alive_neighbours(before.as_deref()) {
                     next_round = Instant::now();
                 }
@@ -155,14 +155,14 @@ async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result
 
 fn set_view(tables: &mut Tables, view: Option<&View>, feed: &PeerFeed) {
     let Some(view) = view else { return };
-    // The table is cloned, because the speaker blocks while it is borrowed.
+    // The peer liveness table is cloned, because the speaker blocks while it is borrowed.
     let peers = feed.peers.borrow().clone();
     for table in tables {
         table.set_view(view, &peers);
     }
 }
 
-/// Sends a round's results to the peer table. A member is blocked if any of its LANs or IP families is.
+/// Sends a probe round's results to the peer liveness table. A member is blocked if probes fail on any LAN or IP family.
 fn report_probes(tables: &Tables, returned: &BTreeSet<Arc<str>>, feed: &PeerFeed) {
     let blocked = BTreeSet::from_iter(tables.iter().flat_map(|table| table.neighbours().blocked()));
     for member in returned.difference(&blocked) {

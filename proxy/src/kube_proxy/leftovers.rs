@@ -22,7 +22,7 @@ const IP_SET: &str = "/sys/module/ip_set";
 /// Identifies a netfilter chain, or a whole table if `chain` is empty.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// `ip` or `ip6`.
+    /// The netfilter family number, for `ip` or `ip6`.
     family: u8,
     table: String,
     chain: String,
@@ -78,7 +78,7 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// Whether there is nothing to remove.
+    /// Whether kube-proxy has left no removable table, chain or IP set.
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty() && self.chains.is_empty() && self.sets.is_empty()
     }

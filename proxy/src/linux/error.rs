@@ -1,9 +1,9 @@
-//! The error of all kernel clients.
+//! The error type of the netlink, IPVS, nftables and conntrack clients.
 
 /// Why a kernel operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
-    /// A capability is missing.
+    /// A Linux capability, such as CAP_NET_ADMIN, is missing.
     #[error(
         "no permission to change {what}: run as root or with CAP_NET_ADMIN (and CAP_NET_RAW), or announce only with --proxy none"
     )]
@@ -19,7 +19,7 @@ pub enum KernelError {
         /// How to enable the missing feature.
         hint: String,
     },
-    /// The scheduler is neither built in nor a module that can be loaded.
+    /// The IPVS scheduler is neither built in nor a module that can be loaded.
     #[error(
         "the kernel has no IPVS scheduler {name}: load it with `modprobe ip_vs_{name}`, or name another one in ipvs.scheduler of the \
          KubeProxyConfiguration; Services are not served until then"
@@ -63,12 +63,12 @@ pub enum KernelError {
 }
 
 impl KernelError {
-    /// Whether the operation may have been done anyway.
+    /// Whether the kernel did not answer the request, so the operation may have been applied.
     pub fn is_unanswered(&self) -> bool {
         matches!(self, Self::Unanswered { .. })
     }
 
-    /// Whether the kernel did not answer.
+    /// Whether the kernel did not answer this request or an earlier one.
     pub(crate) fn is_silence(&self) -> bool {
         matches!(self, Self::Unanswered { .. } | Self::Unsent { .. })
     }

@@ -8,7 +8,7 @@ use super::nft::rule::Element;
 /// One change to the kernel. The operations of a batch are applied in order; those on nftables form one transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Add a service address to `kube-ipvs0`, with its local route and our `src`.
+    /// Add a Service IP to `kube-ipvs0`, with its local route and the node IP as the route's source.
     AddAddress(IpAddr),
     /// Remove a Service IP and its local route.
     DelAddress(IpAddr),
@@ -20,8 +20,8 @@ pub enum Op {
     SetRealServer(VirtualServerId, RealServer),
     /// Delete a real server.
     DelRealServer(VirtualServerId, SocketAddr),
-    /// Add an element to a set or map of the table.
+    /// Add an element to a set or map of the nftables table.
     AddElement(&'static str, Element),
-    /// Delete an element by its key.
+    /// Delete a set or map element by its key.
     DelElement(&'static str, Element),
 }

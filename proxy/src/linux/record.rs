@@ -1,6 +1,6 @@
-//! The previous values of settings, in a file in the state directory.
+//! The previous values of kernel settings, in a file in the state directory.
 //!
-//! The record has the value that each setting would have without ferrolb. A cleanup, even by a later process, restores it unless
+//! The file has the value that each setting would have without ferrolb. A cleanup, even by a later process, restores that value unless
 //! somebody has changed the setting since. A reboot sets everything anew, so entries of an earlier boot do not count.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use ferrolb_api::state_file;
 use serde::{Deserialize, Serialize};
 
-/// The size limit for a state file, well above any real record. One interface takes about 400 bytes.
+/// The size limit for a state file, well above any real file's size. One interface takes about 400 bytes.
 pub(crate) const MAX_RECORD_BYTES: u64 = 16 << 20;
 
 /// The path of the random ID that the kernel generates at each boot (random(4)).
@@ -41,7 +41,7 @@ impl Change {
     }
 }
 
-/// Changes by the name of the setting.
+/// The original and new value of each changed kernel setting, by name.
 pub(crate) type Changes = BTreeMap<String, Change>;
 
 /// The state file that stores the original values of the kernel settings that ferrolb changed.
@@ -62,7 +62,7 @@ impl Record {
         &self.file
     }
 
-    /// Records that settings are about to change. A value that ferrolb itself has set never becomes the old one.
+    /// Records that kernel settings are about to change. A value that ferrolb itself has set never becomes the recorded original.
     pub(crate) fn note(
         &self,
         changed: impl IntoIterator<Item = (String, Change)>,
@@ -85,7 +85,7 @@ impl Record {
         }
     }
 
-    /// The changes of this boot; empty if there is no file.
+    /// Reads the kernel setting changes recorded since this boot. Empty if the state file does not exist.
     pub(crate) fn load(&self) -> io::Result<Changes> {
         let mut changes: Changes = match state_file::read(&self.file, MAX_RECORD_BYTES)? {
             Some(bytes) => serde_json::from_slice(&bytes)?,
@@ -97,7 +97,7 @@ impl Record {
         Ok(changes)
     }
 
-    /// Writes the record. Removes the file if the record is empty.
+    /// Writes `changes` to the state file, or removes the file if there are none.
     pub(crate) fn store(&self, changes: &Changes) -> io::Result<()> {
         if changes.is_empty() {
             return match std::fs::remove_file(&self.file) {

@@ -5,7 +5,7 @@ use super::nft::rule::HookPoint;
 /// Another program's base chain with the policy DROP, or its INPUT chain with a rule that drops or rejects every remaining packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrictChain {
-    /// `ip`, `ip6` or `inet`.
+    /// The family of the chain's table: `ip`, `ip6` or `inet`.
     pub family: &'static str,
     /// The name of the chain's table.
     pub table: String,

@@ -3,7 +3,7 @@
 /// A virtual server's traffic counters (`IPVS_STATS_ATTR_*` of `linux/ip_vs.h`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// Connections.
+    /// The total number of connections to the virtual server.
     pub connections: u64,
     /// Packets from clients.
     pub packets_in: u64,

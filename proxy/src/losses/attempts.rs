@@ -16,9 +16,9 @@ use crate::linux::nft::rule::Statement::{CountBy, L4Proto, Masked};
 use crate::linux::nft::rule::{Chain, ElementKey, Family, Key, Rule, Selector, SetDef};
 use crate::plan::FrontKey;
 
-/// The most virtual servers that are counted at a time.
+/// The most virtual servers whose new connections are counted at a time.
 const MAX_COUNTERS: u32 = SetDef::DEFAULT_SIZE;
-/// A counter is removed after this many seconds without a connection.
+/// A virtual server's connection counter is removed after this many seconds without a connection.
 const COUNTER_TIMEOUT: u32 = 300;
 const TCP_FLAGS: Selector = Selector::Transport(13, 1);
 const SYN: u32 = 2;
@@ -35,7 +35,7 @@ pub(crate) fn sets(w: &FamilySelectors) -> [SetDef; 2] {
     ]
 }
 
-/// The chains that count new connections before and after the filters. `exempt` skips the packets that the datapath itself drops.
+/// The chains that count new connections before and after the firewall. `exempt` skips the packets that the datapath itself drops.
 pub(crate) fn chains(w: &FamilySelectors, exempt: Vec<Rule>) -> [Chain; 2] {
     // Conntrack picks up another node's connection mid-stream as new, and many filters drop such a segment on purpose.
     let no_syn = [L4Proto(Protocol::Tcp), Masked(TCP_FLAGS, SYN, 0), RETURN];
@@ -54,7 +54,7 @@ pub(crate) fn chains(w: &FamilySelectors, exempt: Vec<Rule>) -> [Chain; 2] {
     ]
 }
 
-/// The first packets that the rules have counted for each virtual server.
+/// Reads how many new connections to each virtual server reached this node, and how many passed the firewall.
 pub(crate) async fn read(
     nft: &mut Nft<impl Socket>,
 ) -> Result<BTreeMap<FrontKey, Attempts>, KernelError> {

@@ -17,10 +17,10 @@ use crate::plan::{FrontKey, Reach, bridges};
 use crate::planner::Planner;
 use crate::state::State;
 
-/// The ranges that cover the Service IPs of a family, and those that cover the endpoints.
+/// The CIDRs that cover one IP family's Service IPs, and the CIDRs that cover its endpoint IPs.
 type Destinations = (Vec<IpNet>, Vec<IpNet>);
 
-/// The facts about this node that can explain a loss.
+/// The facts about this node that can explain lost connections.
 pub(crate) struct Evidence<'a> {
     planner: &'a Planner,
     held: &'a Observed,
@@ -61,7 +61,7 @@ impl<'a> Evidence<'a> {
         cached.get_or_init(|| destinations(family, self.held, self.planner.state()))
     }
 
-    /// The known fault that affects the path of `finding`, with its fix.
+    /// Describes the known fault that explains the lost connections in `finding`, with its fix. `None` if no fault is known.
     pub(super) fn cause(&self, finding: &Finding) -> Option<String> {
         let mut ips = finding.endpoints.iter().map(SocketAddr::ip);
         if finding.leg != Leg::Back
@@ -105,7 +105,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// The places to check when the cause of `finding` is unknown.
+    /// Troubleshooting advice for when the cause of the lost connections in `finding` is unknown.
     pub(super) fn checklist(&self, finding: &Finding) -> String {
         let is_udp = finding.servers.iter().any(|s| s.2 == Protocol::Udp);
         let places = match finding.leg {

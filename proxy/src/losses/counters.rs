@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use crate::datapath::kernel::Attempts;
 use crate::plan::FrontKey;
 
-/// The last reading of each counter, with its surplus of passed packets over attempts. Connections that begin between the two dumps cause a
-/// surplus.
+/// The last reading of each virtual server's connection counters, with its surplus of passed packets over attempts. Connections that begin
+/// between the dumps of the two nftables counter sets cause a surplus.
 #[derive(Debug, Default)]
 pub(crate) struct Counters(Option<BTreeMap<FrontKey, (Attempts, u64)>>);
 
 impl Counters {
-    /// Returns each counter's increase. The first reading returns nothing, because its counts predate this agent's start.
+    /// Returns each connection counter's increase. The first reading returns nothing, because its counts predate this agent's start.
     pub(crate) fn added(
         &mut self,
         now: BTreeMap<FrontKey, Attempts>,
@@ -25,7 +25,7 @@ impl Counters {
                     .filter(|(before, _)| before.reached <= now.reached)
                     .unwrap_or_default(),
             };
-            // A dump may miss a counter while others come and go. If it has expired instead, the next reading shows the loss.
+            // A set dump may miss a counter while others come and go. If the counter has expired instead, the next reading shows the loss.
             if now.passed == 0 && before.passed > 0 {
                 next.insert(server, (now, 0));
                 continue;

@@ -14,7 +14,7 @@ use crate::planner::Planner;
 
 /// The maximum number of addresses listed in one sentence of a loss report.
 const MAX_NAMED: usize = 3;
-/// The maximum number of findings described in one Service's loss report.
+/// The maximum number of failing paths described in one Service's connection loss report.
 const MAX_FINDINGS_PER_TEXT: usize = 2;
 
 /// A Service's lost connections on one segment of the path (`leg`), to the endpoints on one node.
@@ -168,7 +168,7 @@ fn text(finding: &Finding) -> String {
     format!("{lost} of the last {attempts} new connections to {servers} {fact}")
 }
 
-/// The loss to report for a Service. `why` explains a finding.
+/// Builds a Service's lost-connection report from its most severe `findings`. `why` supplies the likely cause of each.
 pub(super) fn describe(findings: &[Finding], why: impl Fn(&Finding) -> String) -> Option<Loss> {
     let severity = findings.first()?.severity;
     let worst = findings

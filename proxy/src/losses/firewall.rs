@@ -12,7 +12,7 @@ use crate::config::{Kind, NODE_PORTS};
 use crate::linux::StrictChain;
 use crate::linux::nft::rule::HookPoint;
 
-/// Packets that one firewall rule would accept.
+/// A class of Service traffic that one firewall rule would accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Packets {
     /// Requests to Service IPs.
@@ -56,7 +56,7 @@ impl Firewall<'_> {
         })
     }
 
-    /// The chains that every request of an external client passes.
+    /// The default-drop chains that every request of an external client passes.
     pub(crate) fn request_chains(&self) -> Vec<StrictChain> {
         let hook = match self.datapath {
             Kind::Ipvs => HookPoint::Input,
@@ -65,7 +65,7 @@ impl Firewall<'_> {
         self.chains().filter(|c| c.hook == hook).cloned().collect()
     }
 
-    /// Describes the chains that `packets` pass. The proposed rules accept the ranges `services` and `pods`.
+    /// Describes the default-drop chains that `packets` pass. The proposed rules accept the ranges `services` and `pods`.
     pub(crate) fn advice(
         &self,
         packets: Packets,
@@ -88,7 +88,7 @@ impl Firewall<'_> {
         (!all.is_empty()).then(|| all.join(". "))
     }
 
-    /// The problem to report when all `packets` are lost. `None` if no chain is to blame.
+    /// The problem to report when all `packets` are lost. `None` if no firewall chain is to blame.
     pub(crate) fn problem(
         &self,
         packets: Packets,
@@ -100,7 +100,7 @@ impl Firewall<'_> {
             None if (packets, self.datapath) == (Packets::Requests, Kind::Ipvs) => {
                 "Check which rules for INPUT drop this traffic (`nft list ruleset`), and allow traffic to the addresses on kube-ipvs0".to_owned()
             }
-            // An explicit rule for node ports is intended, and one after DNAT may be a NetworkPolicy.
+            // An explicit drop rule for node ports is intended, and one after DNAT may be a NetworkPolicy.
             None => return None,
         };
         let family = self.family;
@@ -132,7 +132,7 @@ pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
     )
 }
 
-/// A warning about the chains with the policy DROP that a datapath's traffic would pass, for checks before it runs. Internal.
+/// A warning about the chains with the policy DROP that a datapath's traffic would pass, for checks before the datapath runs. Internal.
 #[doc(hidden)]
 pub fn in_the_way_of(datapath: Kind, chains: &[StrictChain]) -> Option<String> {
     let advice = |chain: &StrictChain| match (datapath, chain.hook) {

@@ -37,15 +37,18 @@ pub(crate) use replies::Replies;
 
 /// The fewest lost connections that count as a failure and not as chance.
 const MIN_LOST: u64 = 5;
-/// A loss is shown for this long after the last lost connection.
+/// A connection loss is shown for this long after the last lost connection.
 const MAX_SHOWN_AGE: Duration = Duration::from_secs(5 * 60);
-/// An alarm lasts this long after the last attempt, or twice the usual gap between losses. Without clients, no success would clear it.
+/// A lost-connection alarm lasts this long after the last attempt, or twice the usual gap between losses. Without
+/// clients, no success would clear it.
 const MIN_ALARM_AGE: Duration = Duration::from_secs(40);
-/// A failing endpoint counts as unused once each other endpoint has served this many clients. Its alarm then ignores infrequent clients.
+/// A failing endpoint counts as unused once each other endpoint has served this many clients. Its lost-connection alarm is then no longer
+/// extended to wait for infrequent clients.
 const MIN_BYPASSED: u64 = 20;
-/// How long a loss is remembered, so that a job that is denied every hour does not raise a new alarm each time.
+/// How long a connection loss is remembered, so that a job that is denied every hour does not raise a new alarm each time.
 const MAX_REMEMBERED_AGE: Duration = Duration::from_secs(25 * 3600);
-/// An alarm becomes a note after this time, because a NetworkPolicy or a port scan looks like a fault and never ends.
+/// A lost-connection alarm is downgraded to a note after this time, because a NetworkPolicy or a port scan looks like a
+/// fault and never ends.
 const MAX_ALARM_TIME: Duration = Duration::from_secs(3600);
 /// The minimum time without replies before a UDP endpoint counts as no longer answering.
 const MIN_SILENCE: Duration = Duration::from_secs(30);
@@ -73,21 +76,21 @@ pub enum Leg {
     Back,
 }
 
-/// How serious a loss is.
+/// How serious a Service's connection loss is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// There were too few connection attempts to be sure of a fault.
     Few,
-    /// The loss may be intended or harmless: it has lasted for long, has ceased, or may come from stray datagrams or a scan.
+    /// The connection loss may be intended or harmless: it has lasted for long, has ceased, or may come from stray datagrams or a scan.
     Note,
-    /// The loss is reported as a problem.
+    /// The connection loss is reported as a problem.
     Alarm,
 }
 
 /// The report for a Service that loses new connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loss {
-    /// How serious the loss is.
+    /// How serious the connection loss is.
     pub severity: Severity,
     /// The path segments on which connections are lost.
     pub legs: BTreeSet<Leg>,
@@ -115,7 +118,8 @@ struct Streak {
     last_attempt: Instant,
     /// The average number of connections that each other endpoint has served since this endpoint last got one.
     bypassed: u64,
-    /// The interval between readings that found losses. A long interval decays slowly, because clients may come in bursts.
+    /// The interval between counter readings that found lost connections. A long interval decays slowly, because
+    /// clients may come in bursts.
     pause: Duration,
     /// How long connections have been lost. On paths where losses may be noise, each success resets this duration.
     lasted: Duration,
@@ -211,7 +215,7 @@ impl Losses {
         }
     }
 
-    /// Adds the sample's average successes per endpoint to `bypassed`, for each failing endpoint that got no connection in the sample.
+    /// For each failing endpoint that got no connection in `sample`, adds the other endpoints' average completed connections to `bypassed`.
     fn note_bypassed(&mut self, server: FrontKey, sample: &Sample) {
         let completed: u64 = sample.values().map(|one| one.completed).sum();
         let Some(for_each_endpoint) = completed.checked_div(sample.len() as u64) else {
@@ -241,7 +245,7 @@ impl Losses {
         if attempts == 0 {
             return;
         }
-        // A partial loss that becomes total starts a new streak, however old the previous streak is.
+        // A partial connection loss that becomes total starts a new streak, however old the previous streak is.
         let goes_on = |old: &Streak| {
             let usual_successes = attempts * (old.attempts - old.lost) / old.attempts;
             !is_total_loss(usual_successes, succeeded)
@@ -261,7 +265,7 @@ impl Losses {
                 lasted: Duration::ZERO,
                 reached: BTreeSet::new(),
             });
-        // Half of the failing rate is enough to continue a streak, so that chance does not turn its alarm on and off.
+        // Half the failure threshold is enough to continue a streak of lost connections, so that the alarm does not flap.
         if is_failing(lost * 2, attempts) {
             let pause = now.saturating_duration_since(streak.last);
             if !may_be_noise(path) || streak.calm == 0 && pause < MAX_SHOWN_AGE {

@@ -1,4 +1,4 @@
-//! Turns each reading of the kernel's counts into all that this node reports about lost connections. Pure, except for the log.
+//! Turns each reading of the kernel's connection counters into this node's lost-connection reports. Pure, except for the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl LossModel {
         }
     }
 
-    /// Applies one reading: the running `totals` of first packets, and the `outcomes` since the previous reading.
+    /// Applies one counter reading: the running `totals` of first packets, and the connection `outcomes` since the previous reading.
     pub(crate) fn update(
         &mut self,
         totals: BTreeMap<FrontKey, Attempts>,
@@ -149,7 +149,7 @@ impl LossModel {
         }
     }
 
-    /// Blames a firewall for each traffic class that is lost completely, and that has an alarm without a known cause.
+    /// Blames a firewall for each traffic class that is lost completely, and that has a lost-connection alarm without a known cause.
     fn blame_firewalls<'a>(
         &mut self,
         findings: impl Iterator<Item = &'a Finding>,
@@ -181,7 +181,7 @@ impl LossModel {
         }
     }
 
-    /// The most specific explanation of a finding: a known cause, a blamed firewall chain, or the places to check.
+    /// The most specific explanation of lost connections: a known cause, a blamed firewall chain, or the places to check.
     fn explain(&self, finding: &Finding, evidence: &Evidence<'_>) -> String {
         if let Some(cause) = evidence.cause(finding) {
             return cause;
@@ -239,7 +239,7 @@ impl LossModel {
         Arc::clone(&self.losses)
     }
 
-    /// The Services whose losses are alarms, each with the names of the failing path segments.
+    /// The Services with a lost-connection alarm, each with the names of the failing path segments.
     pub(crate) fn alarm_legs(&self) -> impl Iterator<Item = (&ObjectKey, Vec<&'static str>)> {
         self.losses
             .iter()

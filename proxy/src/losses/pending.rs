@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use super::{MIN_LOST, is_failing};
 use crate::datapath::kernel::Outcomes;
 
-/// Pending counts are reset after this time, because some outcomes never arrive, for example when the kernel drops events.
+/// Pending connection counts are reset after this time, because some outcomes never arrive, for example when the kernel
+/// drops conntrack events.
 const MAX_AGE: Duration = Duration::from_secs(10 * 60);
 
 pub(super) type Sample = BTreeMap<SocketAddr, Outcomes>;
@@ -18,9 +19,9 @@ pub(super) type Sample = BTreeMap<SocketAddr, Outcomes>;
 #[derive(Debug)]
 pub(super) struct Pending {
     since: Instant,
-    /// The connections that have begun since the last sample.
+    /// The number of connections that have begun since outcomes were last evaluated.
     begun: u64,
-    /// The connections that began before the last sample, and had no outcome in it.
+    /// The number of connections that began before outcomes were last evaluated, and whose outcome was still unknown then.
     earlier: u64,
     /// How many of the `earlier` connections began before the last recovery. If they turn out to be lost, they start no new loss streak.
     before_cure: u64,
@@ -34,7 +35,7 @@ fn total(sample: &Sample) -> u64 {
         .sum()
 }
 
-/// Whether the connections without an outcome are too few to be a failure by themselves.
+/// Whether `sample` has outcomes for so many of the `begun` connections that the rest could not reach the failure threshold.
 fn covers(sample: &Sample, begun: u64) -> bool {
     !is_failing(begun.saturating_sub(total(sample)), begun)
 }
@@ -59,8 +60,8 @@ impl Pending {
         self.before_cure = self.earlier;
     }
 
-    /// Adds one reading, and returns the outcomes that are ready for evaluation. With `has_pickups`, the refusals may include another
-    /// node's connections, which conntrack picked up mid-stream and an endpoint then reset.
+    /// Adds one counter reading, and returns the connection outcomes that are ready for evaluation. With `has_pickups`, the refusals may
+    /// include another node's connections, which conntrack picked up mid-stream and an endpoint then reset.
     pub(super) fn add(&mut self, begun: u64, new: &Sample, has_pickups: bool) -> Sample {
         self.begun += begun;
         for (endpoint, one) in new {

@@ -71,7 +71,8 @@ impl Replies {
         }
     }
 
-    /// Ends a scan, and returns a client that replies cannot reach. `way_back` returns `None` if a client's replies leave by the LAN.
+    /// Ends a conntrack scan, and returns a client that DSR replies cannot reach. `way_back` returns `None` if a
+    /// client's replies leave by the LAN.
     pub(crate) fn unanswerable(
         &mut self,
         way_back: impl Fn(FrontKey, IpAddr) -> Option<WayBack>,

@@ -18,11 +18,11 @@ use crate::linux::ipvs::VirtualServerId;
 /// The maximum number of Services with traffic metrics, at five series each. Beyond the limit, the first Services by name are exported.
 pub(super) const MAX_SERVICES_WITH_METRICS: usize = 1000;
 
-/// Traffic by Service, as of the last audit or inspection.
+/// Traffic by Service, as of the last reading of the kernel's counters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServiceTraffic {
     counted: Arc<Mutex<Counted>>,
-    /// Each scrape requests an inspection, so that the next scrape has newer figures.
+    /// Each scrape requests a fresh kernel reading, so that the next scrape has newer figures.
     inspections: Inspections,
 }
 

@@ -13,7 +13,7 @@ use crate::state::State;
 /// The limit on endpoints times frontends that a node programs for one Service. More would exhaust kernel and node memory.
 pub(super) const MAX_REAL_SERVERS_PER_SERVICE: usize = 20_000;
 
-/// The endpoints of a selection, ordered by address and port. `returning` is the selection for clients with an affinity.
+/// Plans the endpoints in `selection`, ordered by IP and port. `returning` has the endpoints for clients with a session affinity.
 pub(super) fn backends(
     state: &State,
     selection: &Selection<'_>,

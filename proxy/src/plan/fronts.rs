@@ -18,7 +18,7 @@ pub(super) const MAX_FRONTS_PER_SERVICE: usize = 10_000;
 pub(super) struct FrontRequest {
     pub(super) key: FrontKey,
     pub(super) reach: Reach,
-    /// The address must be made local on this node.
+    /// The frontend's IP must be made local on this node.
     pub(super) bind: bool,
     /// Why the frontend is refused, regardless of other Services' claims.
     pub(super) refused: Option<Cause>,

@@ -18,7 +18,7 @@ use crate::state::{Dirty, State};
 /// Services and their new plans. A deleted Service has none.
 pub type Planned = BTreeMap<ObjectKey, Option<Arc<ServicePlan>>>;
 
-/// The changes that one planning pass hands to a datapath.
+/// The Service plan and CIDR changes that one planning pass hands to a datapath.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Update {
     /// The Services that were planned again.
@@ -28,7 +28,7 @@ pub struct Update {
 }
 
 impl Update {
-    /// Whether nothing has changed.
+    /// Whether the update has neither Service plans nor CIDRs.
     pub fn is_empty(&self) -> bool {
         self.services.is_empty() && self.ranges.is_none()
     }
@@ -45,7 +45,8 @@ impl Plans {
         self.claims.holder(key)
     }
 
-    /// Records all Services' claims up front, so that planning them one by one never briefly gives a frontend to the wrong Service.
+    /// Records all Services' IP and port claims up front, so that planning them one by one never briefly gives a
+    /// frontend to the wrong Service.
     pub fn claim(&mut self, state: &State) {
         let mut affected = BTreeSet::new();
         for key in state.everything().services {
@@ -56,7 +57,8 @@ impl Plans {
         }
     }
 
-    /// Updates the claims of the `dirty` Services. Returns new plans for them and for Services that win or lose a frontend as a result.
+    /// Updates the IP and port claims of the `dirty` Services. Returns new plans for them and for Services that win or
+    /// lose a frontend as a result.
     pub fn update(&mut self, state: &State, dirty: &BTreeSet<ObjectKey>) -> Planned {
         let mut affected = dirty.clone();
         let mut known: BTreeMap<&ObjectKey, Vec<Vec<FrontRequest>>> = BTreeMap::new();

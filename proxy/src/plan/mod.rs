@@ -37,7 +37,7 @@ pub use refusal::Cause;
 /// A frontend: the IP, port and protocol that clients connect to.
 pub type FrontKey = (IpAddr, u16, Protocol);
 
-/// UDP flows to this port carry no session, so they leave a Suspect endpoint at once.
+/// DNS flows carry no session, so they are moved off an endpoint as soon as its node is Suspect.
 pub(crate) const DNS: (u16, Protocol) = (53, Protocol::Udp);
 
 /// The address type of a frontend. If several Services claim the same frontend, the type listed first wins.
@@ -107,7 +107,7 @@ impl ServicePlan {
         })
     }
 
-    /// Whether connections from outside are translated to an endpoint on another node.
+    /// Whether connections from outside the cluster are DNATed to an endpoint on another node.
     pub(crate) fn sends_clients_on(&self) -> bool {
         let mut fronts = self.ports.iter().flat_map(PortPlan::served);
         let mut backends = self.backends.iter().flatten();
@@ -124,7 +124,7 @@ pub struct PortPlan {
     pub name: SmolStr,
     /// Port of the Service.
     pub port: u16,
-    /// Protocol.
+    /// The Service port's protocol: TCP, UDP or SCTP.
     pub protocol: Protocol,
     /// The port's frontends, both served and refused.
     pub fronts: Vec<Front>,
@@ -139,12 +139,12 @@ impl PortPlan {
     }
 }
 
-/// The endpoints of a port in one family.
+/// The endpoints of a Service port in one IP family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Targets {
     /// The endpoints' IP family.
     pub family: Family,
-    /// The index in [`ServicePlan::backends`].
+    /// The index of the port's endpoint set in [`ServicePlan::backends`].
     pub set: usize,
     /// The endpoints' target port numbers.
     pub numbers: Numbers,
@@ -193,7 +193,7 @@ impl Backend {
         self.keeps_flows && !(self.is_avoided() && (port.port, port.protocol) == DNS)
     }
 
-    /// Whether the failure of its node keeps all new connections away from the endpoint.
+    /// Whether the endpoint gets no new connections at all, because its node is Suspect or Down.
     fn is_avoided(&self) -> bool {
         self.left_out && !self.cluster.is_affinity_only()
     }
@@ -238,7 +238,8 @@ pub struct Role {
 }
 
 impl Role {
-    /// Whether the endpoint is Suspect, and gets new connections only from clients that have an affinity to it.
+    /// Whether the endpoint's node is Suspect, and the endpoint gets new connections only from clients that have a
+    /// session affinity to the endpoint.
     pub(crate) fn is_affinity_only(self) -> bool {
         self.weight == Some(0) && self.reason == Reason::EndpointUsed
     }

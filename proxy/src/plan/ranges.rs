@@ -25,7 +25,7 @@ pub struct FamilyRanges {
     pub interfaces: Option<Interfaces>,
     /// Interfaces through which the traffic of other nodes and their pods arrives.
     pub far: Vec<InterfaceName>,
-    /// Pods on one bridge whose traffic does not pass netfilter. Service connections between them are masqueraded.
+    /// The CIDRs of pods on one bridge whose traffic does not pass netfilter. Service connections between them are masqueraded.
     pub bridged: Vec<IpNet>,
     /// The bridges of this node, each with the MAC addresses that the node has on it.
     pub bridges: Vec<(InterfaceName, Vec<[u8; 6]>)>,
@@ -147,7 +147,7 @@ fn far(state: &State) -> Vec<InterfaceName> {
     state.links().filter(far).map(|(name, _)| *name).collect()
 }
 
-/// The networks of a family, without overlaps.
+/// Merges the CIDRs in `nets` that belong to `family` into a list without overlaps.
 pub(crate) fn merged(nets: impl Iterator<Item = IpNet>, family: Family) -> Vec<IpNet> {
     let own: Vec<IpNet> = nets
         .filter(|n| Family::of(n.addr()) == family)

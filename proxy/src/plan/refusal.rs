@@ -16,7 +16,7 @@ use ferrolb_api::view::{Protocol, Service};
 use super::fronts::MAX_FRONTS_PER_SERVICE;
 use super::{Front, PortPlan, Reach, ServicePlan, Standing};
 
-/// The maximum number of refusals shown for one Service. One further problem counts the omitted refusals.
+/// The maximum number of refused frontends shown for one Service. One further problem counts the omitted refusals.
 const MAX_PROBLEMS_SHOWN: usize = 8;
 
 /// Why this node refuses to serve a frontend.
@@ -29,7 +29,7 @@ pub enum Cause {
         /// The address type for which `holder` uses the frontend.
         reach: Reach,
     },
-    /// The address has another owner.
+    /// The IP belongs to another owner, such as a pod, a gateway or a LAN host.
     Owned(Owner),
     /// The host itself listens on this port.
     Listener,

@@ -28,20 +28,20 @@ mod tests;
 
 use target::{Comparison, Cursor, Target};
 
-/// The status reports damage until the audit after the one that repairs it.
+/// How many audits pass before the status stops reporting flushed kernel state: the audit that repairs the state, and the next.
 const AUDITS_TO_REPORT_DAMAGE: u8 = 2;
 
-/// When the kernel must be read again.
+/// When the cached kernel state must be read again from the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resync {
     NotNeeded,
-    /// The record is good enough for the changes of a datapath.
+    /// The cached kernel state may be stale, but a datapath can still compute changes from it.
     AtNextAudit,
-    /// No change can be computed from the record.
+    /// No change can be computed from the cached kernel state.
     BeforeNextChange,
 }
 
-/// Why a resync replaced the record.
+/// Why a resync replaced the cached kernel state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reading {
     /// The agent started, or a fault was already logged.
@@ -50,26 +50,26 @@ pub(crate) enum Reading {
     ForeignChange,
 }
 
-/// The kernel state `K` of one feature, and its record `R`.
+/// The kernel client `K` of a datapath, direct forwarding or hand-back, and the cached copy `R` of its kernel state.
 #[derive(Debug)]
 pub(crate) struct Reconciler<K, R = Observed> {
-    /// The feature's name in log messages.
+    /// The name of the managed feature in log messages, such as `hand-back`.
     name: &'static str,
     kernel: K,
     record: R,
     resync: Resync,
-    /// False while the static rules or the interface are known to be wrong.
+    /// False while the static nftables rules or `kube-ipvs0` are known to be wrong.
     is_prepared: bool,
     reading: Option<Reading>,
     cursor: Cursor,
-    /// The last damage that a check found, and the number of audits until the status drops it.
+    /// The last damage to kernel state that a check found, and the number of audits until the status stops reporting the damage.
     damage: Option<(Damage, u8)>,
     errors: Vec<String>,
     meter: Meter,
 }
 
 impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
-    /// Starts with an empty record that is not trusted.
+    /// Creates a reconciler that must read the kernel's state before its first change.
     pub(crate) fn new(name: &'static str, kernel: K, meter: Meter) -> Self {
         Self {
             name,
@@ -97,17 +97,17 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         &mut self.record
     }
 
-    /// Borrows the kernel and the record together.
+    /// Borrows the kernel client and the cached kernel state together.
     pub(crate) fn split(&mut self) -> (&mut K, &mut R) {
         (&mut self.kernel, &mut self.record)
     }
 
-    /// Schedules a resync, unless a more urgent one is scheduled.
+    /// Schedules a reread of the kernel's state, unless a more urgent one is scheduled.
     pub(crate) fn request(&mut self, resync: Resync) {
         self.resync = self.resync.max(resync);
     }
 
-    /// Whether the record is believed to match the kernel.
+    /// Whether the cached state is believed to match the kernel.
     pub(crate) fn is_trusted(&self) -> bool {
         self.resync == Resync::NotNeeded
     }
@@ -120,12 +120,12 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         self.is_prepared
     }
 
-    /// Why the record was replaced, if a resync happened since the last call. The caller must then diff everything.
+    /// Why the cached kernel state was replaced, if a resync happened since the last call. The caller must then diff everything.
     pub(crate) fn take_reading(&mut self) -> Option<Reading> {
         self.reading.take()
     }
 
-    /// Replaces the record with the kernel's state. Changes nothing in the kernel.
+    /// Replaces the cached state with the kernel's state. Changes nothing in the kernel.
     pub(crate) async fn read(&mut self) -> Result<(), KernelError> {
         self.request(Resync::AtNextAudit);
         self.record = self.kernel.dump().await?.into();
@@ -133,7 +133,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         Ok(())
     }
 
-    /// Loads the static rules and then reads the kernel, because loading may create or replace sets.
+    /// Loads the static nftables rules and then reads the kernel, because loading may create or replace sets.
     pub(crate) async fn restore(&mut self) -> Result<(), KernelError> {
         self.request(Resync::AtNextAudit);
         self.is_prepared = false;
@@ -143,7 +143,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         Ok(())
     }
 
-    /// Reads the kernel, and restores the static rules if they are wrong.
+    /// Reads the kernel's state, and restores the static nftables rules if they are wrong.
     pub(crate) async fn resync(&mut self, reading: Reading) -> Result<(), KernelError> {
         if self.is_prepared {
             self.read().await?;
@@ -159,7 +159,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         Ok(())
     }
 
-    /// Records the result of a check, and schedules a resync after damage. Returns whether there is damage.
+    /// Records the result of a quick kernel check. Returns true, and schedules a resync, if state was flushed or replaced.
     pub(crate) fn checked(&mut self, result: Result<Option<Damage>, KernelError>) -> bool {
         match result {
             Ok(None) => {}
@@ -176,7 +176,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         false
     }
 
-    /// Reports a change by another program, and schedules a resync.
+    /// Reports a kernel state change by another program, and schedules a resync.
     pub(crate) fn distrust(&mut self) {
         self.report_repair(None);
         self.request(Resync::AtNextAudit);
@@ -193,13 +193,13 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         self.meter.repair();
     }
 
-    /// Compares the next part of the kernel with the record. An error counts as a difference, so that the resync reports its cause.
+    /// Compares the next part of the kernel's state with the cache. An error counts as a difference, so that the resync reports its cause.
     async fn compare(&mut self) -> Comparison {
         let step = self.kernel.compare(self.record.as_mut(), &mut self.cursor);
         step.await.unwrap_or(Comparison::Differs)
     }
 
-    /// Takes one step of an audit. The last step resyncs if the record is wrong or not trusted.
+    /// Runs one step of a kernel state audit. The last step rereads the kernel if the cached state is wrong or not trusted.
     pub(crate) async fn audit(&mut self) -> Result<Audit, KernelError> {
         let reading = match self.resync {
             Resync::NotNeeded => match self.compare().await {
@@ -222,7 +222,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
         Ok(Audit::Finished)
     }
 
-    /// The damage that the status should report.
+    /// The recent damage to kernel state, such as a ruleset flush, that the status should report.
     pub(crate) fn recent_damage(&self) -> Option<Damage> {
         self.damage.map(|(damage, _)| damage)
     }
@@ -242,7 +242,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
 }
 
 impl<K: Kernel> Reconciler<K> {
-    /// Applies operations in order, and records the successful ones. A refusal leaves the record right, but a missing answer does not.
+    /// Applies kernel operations in order, and caches the successful ones. An unanswered operation forces a resync; a refused one does not.
     pub(crate) async fn apply(&mut self, ops: &[Op]) -> Applied {
         let applied = apply(&mut self.kernel, &mut self.record, ops).await;
         if applied.unknown {
@@ -252,28 +252,28 @@ impl<K: Kernel> Reconciler<K> {
     }
 }
 
-/// For a feature with a single table. Such a table exists only while it is needed, so its owner decides when to restore it.
+/// For a feature with a single nftables table. Such a table exists only while it is needed, so its owner decides when to restore it.
 impl<S: Socket, R: From<Observed> + AsMut<Observed>> Reconciler<Nft<S>, R> {
-    /// Applies operations that the record already contains, in one transaction.
+    /// Applies operations that the cached state already contains, in one nftables transaction.
     pub(crate) async fn commit(&mut self, ops: &[Op]) -> Result<(), KernelError> {
         let result = self.kernel.apply_all(ops).await;
         result.inspect_err(|_| self.request(Resync::BeforeNextChange))
     }
 
-    /// Whether the table was flushed or replaced.
+    /// Whether the nftables table was flushed or replaced.
     pub(crate) async fn check(&mut self) -> bool {
         let result = self.kernel.intact().await;
         self.checked(result.map(|is_intact| (!is_intact).then_some(Damage::Ground)))
     }
 
-    /// Compares the whole table with a trusted record, and schedules a resync if they differ.
+    /// Compares the whole nftables table with the cached state, if trusted, and schedules a resync if they differ.
     pub(crate) async fn verify(&mut self) {
         if self.is_trusted() && self.compare().await == Comparison::Differs {
             self.distrust();
         }
     }
 
-    /// Deletes the table if it exists.
+    /// Deletes the nftables table if it exists.
     pub(crate) async fn delete(&mut self) -> Result<(), KernelError> {
         self.kernel.delete_if_present().await?;
         self.read().await

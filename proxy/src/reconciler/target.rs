@@ -8,13 +8,13 @@ use crate::linux::ipvs::VirtualServerId;
 use crate::linux::netlink::Socket;
 use crate::linux::nft::Nft;
 
-/// Real servers take one request per virtual server. A change waits for at most this many requests.
+/// How many virtual servers one audit step compares, at one netlink request each. A Service change waits for at most one step.
 const VIRTUAL_SERVERS_PER_STEP: usize = 8;
 
 /// The last virtual server whose real servers an audit has compared.
 pub(crate) type Cursor = Option<VirtualServerId>;
 
-/// The result of one step of an audit.
+/// The result of comparing one part of the kernel's state with the cached copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Comparison {
     Unfinished,
@@ -28,15 +28,16 @@ impl Comparison {
     }
 }
 
-/// Kernel state that can be set up, read, and compared with a record.
+/// Kernel state that can be set up, read, and compared with a cached copy.
 pub(crate) trait Target: Send {
-    /// Creates or corrects the static rules and their prerequisites. Keeps the set elements.
+    /// Creates or corrects the static nftables rules and their prerequisites. Keeps the set elements.
     fn load_rules(&mut self) -> impl Future<Output = Result<(), KernelError>> + Send;
 
-    /// Reads the whole state.
+    /// Reads all of the managed state from the kernel.
     fn dump(&mut self) -> impl Future<Output = Result<Observed, KernelError>> + Send;
 
-    /// Compares the next part of the state with `record`. If all parts match, the record's counters are refreshed.
+    /// Compares the next part of the kernel's state with the cached `record`. If all parts match, the cached traffic
+    /// counters are refreshed.
     fn compare(
         &mut self,
         record: &mut Observed,

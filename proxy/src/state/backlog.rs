@@ -1,4 +1,4 @@
-//! Services that wait for a pass, the smallest first.
+//! Services that wait for a sync pass, the smallest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Adds a Service, or changes its size.
+    /// Queues a Service, or updates its `size` (the number of real servers).
     pub(super) fn put(&mut self, key: ObjectKey, size: usize) {
         if let Some(before) = self.sizes.insert(key.clone(), size) {
             self.order.remove(&(before, key.clone()));

@@ -17,7 +17,7 @@ pub(crate) struct FailedEndpoints {
 }
 
 impl FailedEndpoints {
-    /// The state of the node that has or had this endpoint IP.
+    /// The liveness state of the node that has or had this endpoint IP.
     pub(crate) fn state(&self, ip: IpAddr) -> PeerState {
         self.states.get(&ip).copied().unwrap_or_default()
     }
@@ -26,7 +26,7 @@ impl FailedEndpoints {
         self.states.is_empty()
     }
 
-    /// Recomputes all states after a change of the peer table.
+    /// Recomputes the liveness of all endpoint IPs after a node's liveness has changed.
     pub(super) fn rebuild<'a>(
         &mut self,
         listed: impl Iterator<Item = &'a Endpoint>,

@@ -39,8 +39,8 @@ pub(super) struct Outside {
     listeners: Option<Listeners>,
     links: BTreeMap<InterfaceName, Link>,
     bridges: BTreeMap<InterfaceName, Bridge>,
-    /// Addresses that were looked up in the neighbour table, each with its entry if this node had taken it already. Such an entry
-    /// may be very old.
+    /// The externalIPs that were looked up in the neighbour table, each with the MAC address found if this node already served the IP. Such
+    /// a MAC address may be very old.
     checked: BTreeMap<IpAddr, Option<LinkAddress>>,
     /// IPs that belong to another member according to the neighbour table, although no object lists them.
     of_members: BTreeSet<IpAddr>,
@@ -48,7 +48,7 @@ pub(super) struct Outside {
     announced: BTreeSet<IpAddr>,
     /// The externalIPs that have been in `announced` since a Service first listed them.
     once_announced: BTreeSet<IpAddr>,
-    /// Whether a Service changed in a way that depends on the surroundings.
+    /// Whether the node's network environment must be read again, for example for a new externalIP.
     stale: bool,
 }
 
@@ -60,7 +60,7 @@ impl Outside {
         }
     }
 
-    /// Sets the addresses that members announce. They count from the next reading on.
+    /// Sets the externalIPs that members announce. Takes effect at the next reading of the neighbour table.
     pub(super) fn set_announced(&mut self, announced: BTreeSet<IpAddr>) {
         self.announced = announced;
     }
@@ -69,7 +69,8 @@ impl Outside {
         self.once_announced.contains(&addr)
     }
 
-    /// Handles a new or changed Service: checks whether it names external addresses or ports that must be looked up.
+    /// Requests a reading of the neighbours and sockets if a new or changed Service has externalIPs or a NodePort
+    /// outside the default range.
     pub(super) fn named(&mut self, old: Option<&Service>, new: &Service) {
         let same = old.is_some_and(|old| {
             old.external_ips == new.external_ips
@@ -81,7 +82,7 @@ impl Outside {
         self.stale |= !same && new.is_proxied() && asks;
     }
 
-    /// Requests a new reading at the next opportunity.
+    /// Requests a new reading of the node's network environment at the next opportunity.
     pub(super) fn invalidate(&mut self) {
         self.stale = true;
     }
@@ -178,7 +179,7 @@ impl Outside {
         places
     }
 
-    /// Forgets the findings about addresses that a Service named and that no Service names any more.
+    /// Forgets the neighbour table results for the externalIPs of `old` that no Service lists any more.
     pub(super) fn forget_hosts(&mut self, old: Option<&Service>, ownership: &mut Ownership) {
         for addr in old.into_iter().flat_map(|s| s.external_ips.clone()) {
             if ownership.external(addr).next().is_none() {

@@ -51,8 +51,8 @@ impl SurroundingsReader {
         })
     }
 
-    /// Reads the surroundings, after probing the on-link IPs in `ask` by ARP or NDP: the neighbour table has only
-    /// hosts with recent traffic, and is empty after a boot.
+    /// Reads the node's network environment, after probing the on-link IPs in `ask` by ARP or NDP: the neighbour table has only hosts with
+    /// recent traffic, and is empty after a boot.
     pub(crate) async fn read(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
         let surroundings = self.read_once().await?;
         let unknown = |addr: &&IpAddr| {
@@ -117,7 +117,7 @@ impl SurroundingsReader {
         Ok(links.map(|link| link.mtu.min(MAX_ROUTE_MTU)).min())
     }
 
-    /// Reads everything except the sockets. IPs on `kube-ipvs0` belong to the proxy, and are excluded.
+    /// Reads the interfaces, gateways and neighbours. IPs on `kube-ipvs0` belong to the proxy, and are excluded.
     async fn network(&mut self) -> io::Result<Surroundings> {
         let addresses = Addresses::NotOn(LINK);
         let host = self.host.snapshot(addresses, Gateways::Followed).await?;

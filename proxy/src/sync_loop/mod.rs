@@ -5,7 +5,7 @@
 //! proportional to the affected Services. Every [`Config::watch`] a quick check looks for a flush, and every [`Config::audit`] an
 //! audit looks for any other external change. Audits also retry, with backoff, the operations that the kernel has refused.
 //!
-//! State is reported as missing only if a repair fails: open connections survive a flush, but moving their VIP may break them.
+//! Kernel state is reported as missing only if a repair fails: open connections survive a flush, but moving their VIP may break them.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -43,10 +43,10 @@ pub const STOP_WITHIN: Duration = Duration::from_secs(2);
 /// Why the proxy cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
-    /// The kernel could not be prepared.
+    /// The datapath's initial kernel setup failed.
     #[error("preparing the kernel: {0}")]
     Prepare(#[source] datapath::Error),
-    /// The kernel could not be read at the start.
+    /// The kernel's state could not be read at startup.
     #[error("reading the kernel: {0}")]
     Read(#[source] datapath::Error),
 }
@@ -111,9 +111,9 @@ struct SyncLoop<D> {
     datapath: D,
     reporter: Reporter,
     schedule: Schedule,
-    /// Whether dirty Services are waiting for the next pass.
+    /// Whether dirty Services are waiting for the next sync pass.
     has_backlog: bool,
-    /// The datapath needs a pass even without a new plan, because removed endpoints and steering depend on the peer table too.
+    /// Node liveness has changed. The datapath must sync even without a new plan, to update removed endpoints and direct forwarding.
     have_peers_changed: bool,
     /// IPv6 was in use when the datapath was last prepared for it.
     uses_ipv6: bool,
@@ -182,12 +182,12 @@ impl<D: Datapath> SyncLoop<D> {
                 () = tokio::time::sleep(watchdog::MAX_IDLE_TIME) => {}
             }
         }
-        // The node keeps its addresses, and nothing would repair a recent flush until the next agent starts.
+        // The node keeps its VIPs, and nothing would repair a recent ruleset flush until the next agent starts.
         self.check().await;
         Ok(())
     }
 
-    /// The first pass: adopts the previous proxy's kernel state, programs the Services in batches, and removes unused state.
+    /// The initial sync: adopts the previous proxy's kernel state, programs the Services in batches, and removes unused state.
     async fn start(&mut self) -> Result<(), datapath::Error> {
         let began = Instant::now();
         self.tune().await;
@@ -231,8 +231,8 @@ impl<D: Datapath> SyncLoop<D> {
         update
     }
 
-    /// Collects the batches that closely follow a pass, so that a rollout does not cause a hundred passes. A single change does
-    /// not wait.
+    /// Collects the change batches that closely follow a sync pass, so that a rollout does not cause a hundred passes.
+    /// A single change does not wait.
     async fn gather(&mut self, changes: &mut mpsc::Receiver<Batch>) {
         let end = self.last_pass + self.config.gather;
         for _ in 0..MAX_BATCHES_PER_PASS {
@@ -259,7 +259,7 @@ impl<D: Datapath> SyncLoop<D> {
             tracing::info!(addresses = ?nodes.own, "this node has other addresses");
             self.datapath.set_node(&nodes.own);
         } else {
-            // An address of this node may have come back, without which the kernel refused routes.
+            // The kernel refuses routes whose source IP is missing, and that node IP may have come back.
             self.schedule.retry_now(Instant::now());
         }
         self.planner.set_nodes(nodes);
@@ -269,7 +269,7 @@ impl<D: Datapath> SyncLoop<D> {
     /// Runs a partial sync of the changed Services.
     async fn sync(&mut self) {
         let began = Instant::now();
-        // If this pass cannot take place, an audit makes up for it.
+        // If this sync returns early, an audit programs the waiting Services.
         self.has_backlog = false;
         self.tune().await;
         if self.planner.state().uses_ipv6() != self.uses_ipv6 {
@@ -298,7 +298,7 @@ impl<D: Datapath> SyncLoop<D> {
         self.end_pass(pass, Scope::Changes, began);
     }
 
-    /// Whether a pass failed on a flush that no check has found yet. A repair then comes before its report.
+    /// Whether a sync pass failed because of a newly detected flush of kernel state. The caller then repairs the state before reporting.
     async fn has_met_flush(&mut self, pass: Pass) -> bool {
         if pass.is_complete || self.datapath.needs_resync() || self.schedule.is_flushed_often() {
             return false;
@@ -316,7 +316,7 @@ impl<D: Datapath> SyncLoop<D> {
         }
     }
 
-    /// Prepares the datapath for IPv6 if that is in use, and tells the planner whether it can be served. Returns whether that changed.
+    /// Prepares the datapath for IPv6 if IPv6 is in use, and passes any error to the planner. Returns true if that error has changed.
     fn prepare_ipv6(&mut self) -> bool {
         self.uses_ipv6 = self.planner.state().uses_ipv6();
         if !self.uses_ipv6 {
@@ -351,7 +351,7 @@ impl<D: Datapath> SyncLoop<D> {
         }
     }
 
-    /// Detects and repairs a flush by another program.
+    /// Detects and repairs a flush of the datapath's kernel state by another program.
     async fn check(&mut self) {
         let was_flushed = self.datapath.check().await;
         if was_flushed {
@@ -360,7 +360,7 @@ impl<D: Datapath> SyncLoop<D> {
         self.schedule.checked(was_flushed, Instant::now());
     }
 
-    /// Runs an audit to completion, resuming one that is in progress.
+    /// Runs a kernel state audit to completion, resuming one that is in progress.
     async fn audit(&mut self) {
         while self.audit_step().await == Audit::Unfinished {}
     }
@@ -397,7 +397,7 @@ impl<D: Datapath> SyncLoop<D> {
         self.datapath.reconcile(update, &self.planner).await
     }
 
-    /// Serves an inspection request. Reuses the last result if requests exceed the rate limit.
+    /// Serves a request for fresh kernel counters and problems. Reuses the last result if requests exceed the rate limit.
     async fn inspect(&mut self) {
         if self.schedule.is_inspection_due(Instant::now()) {
             self.datapath.inspect(&self.planner).await;
@@ -417,7 +417,7 @@ impl<D: Datapath> SyncLoop<D> {
             .publish(&mut self.datapath, &self.planner, meter);
     }
 
-    /// Publishes the result of a pass, updates the metrics, and schedules the next audit.
+    /// Publishes the result of a sync pass, updates the metrics, and schedules the next audit.
     fn end_pass(&mut self, pass: Pass, scope: Scope, began: Instant) {
         self.publish();
         self.has_backlog |= self.planner.set_unsteered(self.datapath.unsteered());
@@ -436,7 +436,7 @@ impl<D: Datapath> SyncLoop<D> {
         if pass.is_complete && !self.has_backlog {
             meter.programmed(self.trigger_times.drain(..));
         } else {
-            // Operations that the kernel refuses for long are reported elsewhere.
+            // Dropping latency samples is safe, because lasting kernel errors are reported as problems.
             self.trigger_times.truncate(MAX_TRIGGER_TIMES);
         }
     }

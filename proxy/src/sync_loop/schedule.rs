@@ -7,16 +7,16 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 
-/// Checks back off after this many in a row have found a flush. A firewall reload flushes several times in succession.
+/// Kernel state checks back off after this many in a row have found a flush. A firewall reload flushes several times in succession.
 const FLUSHES_BEFORE_BACKOFF: u32 = 8;
-/// How long changes may postpone an audit that is due. After this delay, changes wait until the audit ends.
+/// How long Service changes may postpone a kernel state audit that is due. After this delay, changes wait until the audit ends.
 const MAX_AUDIT_DELAY: Duration = Duration::from_secs(3);
-/// Between these numbers of virtual servers, the period of audits grows in proportion: from 30 s to 50 s by default. Audits are most
-/// of what a large idle proxy does, and 50 s leave time to repair a foreign change within a minute.
+/// Between these numbers of virtual servers, the period of audits grows in proportion: from 30 s to 50 s by default. Audits are most of
+/// what a large idle proxy does, and 50 s leave time to repair another program's change within a minute.
 const AUDIT_STRETCH_SERVERS: (u32, u32) = (6_000, 10_000);
-/// Rate-limits inspections, so that status requests cannot keep the proxy busy.
+/// Rate-limits inspections (on-demand kernel readings), so that status requests cannot keep the proxy busy.
 const MIN_INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// How many inspections may come early in a burst, so that a user who tries a connection and asks again sees its outcome.
+/// How many on-demand kernel readings may exceed the rate limit in a burst, so that a user sees a test connection's outcome at once.
 const MAX_EARLY_INSPECTIONS: u32 = 4;
 
 /// Scales the base audit `period` with the number of virtual servers.
@@ -66,7 +66,7 @@ impl Schedule {
         } else {
             self.flushes.reset()
         }
-        // Neither repeated removal by others nor damage that cannot be repaired may keep this node busy.
+        // Back off, so that neither repeated flushes by other programs nor irreparable kernel state keep this node busy.
         let excess = self
             .flushes
             .failures()
@@ -74,7 +74,7 @@ impl Schedule {
         self.next_check = now + self.flushes.after(excess, 0).max(self.check_period);
     }
 
-    /// Whether enough consecutive checks have found a flush for the backoff to apply.
+    /// Whether enough consecutive checks have found a ruleset flush for the backoff to apply.
     pub(super) fn is_flushed_often(&self) -> bool {
         self.flushes.failures() >= FLUSHES_BEFORE_BACKOFF
     }
@@ -84,7 +84,7 @@ impl Schedule {
         self.next_audit
     }
 
-    /// When the next audit starts to take priority over changes.
+    /// When the next audit starts to take priority over Service changes.
     pub(super) fn audit_deadline(&self) -> Instant {
         self.next_audit + MAX_AUDIT_DELAY
     }
@@ -131,7 +131,7 @@ impl Schedule {
         audit_period(wait, self.virtual_servers)
     }
 
-    /// Whether the rate limit allows another inspection.
+    /// Whether the rate limit allows another inspection (on-demand kernel reading).
     pub(super) fn is_inspection_due(&self, now: Instant) -> bool {
         now + MIN_INSPECTION_INTERVAL * MAX_EARLY_INSPECTIONS >= self.next_inspection
     }

@@ -11,7 +11,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// The maximum stall time counted between two polls. If the watchdog was paused or starved, so was the sync loop.
 const MAX_COUNTED_GAP: Duration = Duration::from_secs(2);
 
-/// Watches the sync loop's iteration counter. Counting starts after the first pass, which has no time limit.
+/// Watches the sync loop's iteration counter. Counting starts after the initial sync, which has no time limit.
 #[derive(Debug, Default)]
 pub struct Watchdog {
     turns: Arc<AtomicU64>,

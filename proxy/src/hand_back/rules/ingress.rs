@@ -1,4 +1,4 @@
-//! The `netdev` tables for a kernel without `dup`. They send with `fwd`, which also lowers the TTL by one, so the search is the same.
+//! The `netdev` hand-back tables, for a kernel without nftables `dup`. They use `fwd`, which also lowers the TTL by one.
 //!
 //! The ingress hook runs before conntrack, so these tables keep their own records of this node's TCP connections.
 
@@ -21,11 +21,13 @@ const KNOWN: &str = "known";
 
 /// The ingress hook priority: after direct forwarding (100).
 const PRIORITY: i32 = 110;
-/// The lifetime of a record after its first segment, in seconds.
+/// How long a TCP connection stays in the set `open` after its first segment, in seconds.
 const FIRST_TIMEOUT: u32 = 60;
-/// Longer than TCP's default keepalive time. A record also lasts this long after a reset by the server, which the hook does not see.
+/// How long an idle TCP connection stays in the set `open`, in seconds: longer than TCP's default keepalive time. Also applies after a
+/// reset by the endpoint, which the ingress hook does not see.
 const IDLE_TIMEOUT: u32 = 3 * 3600;
-/// The lifetime of a closing record, in seconds. Short, or it would capture a connection from the same port whose SYN another node took.
+/// How long a TCP connection stays in the set `closing`, in seconds. Short, or the element would capture a new connection from the same
+/// client port whose SYN another node took.
 const CLOSING_TIMEOUT: u32 = 10;
 
 /// The `netdev` hand-back table of one IP family, not yet attached to interfaces.

@@ -107,7 +107,7 @@ fn family(payload: &[u8]) -> Option<u8> {
     families.map(u8::from).contains(&family).then_some(family)
 }
 
-/// The table and chain of an object. `chain` is the attribute with the chain's name.
+/// The table and chain of an nftables object. `chain` is the attribute with the chain's name.
 fn place_of(family: u8, object: &Attributes<'_>, chain: u16) -> Place {
     Place {
         family,
@@ -140,8 +140,8 @@ fn jump(payload: &[u8]) -> Result<Option<Jump>, Malformed> {
     }))
 }
 
-/// The chain to which an expression leads. Another expression may hold anything at the same place, so the bytes there are a verdict
-/// only if both of its attributes are there and well-formed.
+/// The chain to which an nftables expression jumps, if any. Other expressions reuse the same attribute numbers, so both the verdict code
+/// and the chain name must be present and well-formed.
 fn target(expression: &[u8]) -> Option<&str> {
     let verdict = TO_VERDICT
         .into_iter()
@@ -205,7 +205,7 @@ pub(super) fn sorted(chains: &[Chain], jumps: &[Jump]) -> Leftovers {
     }
 }
 
-/// Removes rules, chains and tables in one transaction.
+/// Removes kube-proxy's rules, chains and tables in one nftables transaction.
 pub(super) async fn remove<S: Socket>(
     channel: &mut Channel<S>,
     found: &Leftovers,

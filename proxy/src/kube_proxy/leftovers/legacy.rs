@@ -30,7 +30,7 @@ pub(super) fn find(found: &mut Leftovers) -> Result<(), KernelError> {
         let chains = table.chains().iter();
         let chains: Vec<_> = chains.map(|c| (place(&table, c), c.is_built_in)).collect();
         let jumps = table.jumps().filter(|(_, to)| names::is_chain(&to.name));
-        // These rules have no handles. They are found again when the table is replaced.
+        // `iptables-legacy` rules have no handles. They are found again when the table is replaced.
         let jumps = jumps.map(|(from, to)| Jump {
             from: place(&table, from),
             handle: 0,

@@ -6,9 +6,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use super::{Entry, lock};
 
-/// Entries pass between threads in batches of this size. A shorter batch ends the dump.
+/// Conntrack entries pass between threads in batches of this size. A shorter batch ends the dump.
 const BATCH_ENTRIES: usize = 128;
-/// The leader waits for a follower that is this many batches behind, so memory does not grow with the table.
+/// The dumping thread waits for a reader that is this many batches behind, so memory does not grow with the conntrack table.
 const MAX_QUEUED_BATCHES: usize = 2;
 
 /// The threads that will share the next conntrack dump. `Some` while the leading thread waits for followers.
@@ -29,7 +29,7 @@ pub(super) struct Leader {
 pub(super) struct Follower(Receiver<Vec<Entry>>);
 
 impl Dumps {
-    /// Joins a dump that is about to begin. If there is none, leads a new dump and accepts followers until `wait` returns.
+    /// Joins a conntrack dump that is about to begin. If there is none, leads a new dump and accepts other threads until `wait` returns.
     pub(super) fn join(&self, wait: impl FnOnce()) -> Role {
         match &mut *lock(&self.0) {
             Some(followers) => {
@@ -57,7 +57,7 @@ impl Leader {
         }
     }
 
-    /// Marks the dump as complete.
+    /// Sends the last batch, which signals the end of the conntrack dump to the other threads.
     pub(super) fn finish(mut self) {
         self.send();
     }
@@ -70,7 +70,7 @@ impl Leader {
 }
 
 impl Follower {
-    /// Visits the leader's entries. Returns false if the leader failed or stopped before the end.
+    /// Visits the conntrack entries that another thread dumps. Returns false if that thread failed or stopped before the end.
     pub(super) fn read(self, mut visit: impl FnMut(&Entry)) -> bool {
         self.0.iter().any(|batch| {
             batch.iter().for_each(&mut visit);

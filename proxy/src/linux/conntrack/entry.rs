@@ -62,7 +62,7 @@ pub struct Flow {
     pub server: SocketAddr,
     /// The source of the replies, which is the destination after NAT.
     pub endpoint: SocketAddr,
-    /// Whether netfilter's DNAT translates `server` to `endpoint`. If they differ without it, IPVS does.
+    /// Whether netfilter's DNAT translates `server` to `endpoint`. If they differ without DNAT, IPVS translates.
     pub is_dnat: bool,
     /// Whether conntrack has seen a reply.
     pub is_answered: bool,

@@ -18,16 +18,17 @@ const GROUP: u32 = 3;
 const COLLECT_DELAY: Duration = Duration::from_millis(500);
 /// The socket buffer size, for about 50,000 events, because the kernel expires entries in bursts. Only queued events use memory.
 const BUFFER_BYTES: usize = 32 << 20;
-/// The most events that one call collects, so that a flood cannot monopolise a CPU.
+/// The most conntrack destroy events that one call collects, so that a flood cannot monopolise a CPU.
 const MAX_COLLECTED_EVENTS: usize = 100_000;
-/// A subscriber empties its inbox after reading this many events from the socket.
+/// A subscriber empties its inbox after reading this many conntrack destroy events from the socket.
 const BATCH_EVENTS: usize = 100;
-/// An inbox with this many events is emptied without [`COLLECT_DELAY`].
+/// A subscriber with this many queued conntrack events processes them without waiting for [`COLLECT_DELAY`].
 const URGENT_INBOX_EVENTS: usize = 1024;
-/// An inbox holds as many events as the kernel's queue.
+/// The limit on one subscriber's queued conntrack events, which matches the capacity of the socket buffer.
 const MAX_INBOX_EVENTS: usize = 50_000;
 
-/// A network namespace's destroy event subscription. It closes with its last subscriber, so that the kernel stops producing events.
+/// A network namespace's conntrack destroy event subscription. It closes with its last subscriber, so that the kernel
+/// stops producing events.
 #[derive(Debug, Default)]
 pub(super) struct Events(Mutex<Weak<Mutex<Source>>>);
 
@@ -80,7 +81,7 @@ impl Source {
         })
     }
 
-    /// Moves one event from the socket to the inboxes. Returns false if the socket is empty.
+    /// Moves one conntrack event from the socket to every subscriber's inbox. Returns false if the socket is empty.
     fn distribute(&mut self) -> bool {
         self.inboxes.retain(|inbox| !inbox.0.is_closed());
         let mut has_room = true;
@@ -122,7 +123,7 @@ impl Inbox {
 }
 
 impl DestroyEvents {
-    /// Waits for an event, and then a little longer so that more can queue.
+    /// Waits for a conntrack destroy event, and then a little longer so that more can queue.
     pub(crate) async fn ready(&mut self) {
         let readable = lock(&self.source).subscription.readable();
         tokio::select! {
@@ -133,7 +134,7 @@ impl DestroyEvents {
         _ = tokio::time::timeout(COLLECT_DELAY, self.changes.wait_for(is_urgent)).await;
     }
 
-    /// Calls `visit` for the entry of each queued event.
+    /// Calls `visit` for the conntrack entry of each queued destroy event.
     pub(crate) fn collect(&mut self, mut visit: impl FnMut(&Entry)) {
         for _ in 0..MAX_COLLECTED_EVENTS / BATCH_EVENTS {
             let has_more = (0..BATCH_EVENTS).all(|_| lock(&self.source).distribute());

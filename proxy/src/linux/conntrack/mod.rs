@@ -1,6 +1,6 @@
-//! The conntrack service. Each user has a [`Flows`] handle, and the handles of a network namespace share dumps and one event subscription.
-//! The service has no thread: a listing takes as long as the table is large, so each user runs on its own thread, usually a
-//! [`Worker`]. Deletions use the handle's own socket and dump, and never wait for another user.
+//! Shared access to conntrack. Each user has a [`Flows`] handle, and the handles of a network namespace share dumps and one event
+//! subscription. A dump takes time proportional to the table's size, so each user runs on its own thread, usually a [`Worker`]. Deletions
+//! use the handle's own socket and dump, and never wait for another user.
 //!
 //! Conntrack decides how a connection is translated when it begins. Once its entry is deleted, its next packet gets a new decision. IPVS
 //! writes its endpoint into the entry too (`ip_vs_update_conntrack`).
@@ -35,19 +35,19 @@ pub(crate) use worker::{MIN_PAUSE_PER_LISTING_TIME, Requests, Worker, lock};
 
 /// The maximum number of conntrack deletion requests held in memory at a time.
 const MAX_PENDING_REQUESTS: usize = 1024;
-/// How long a shared dump waits for followers, for each entry in conntrack. Listing an entry takes about 3 µs.
+/// How long a shared dump waits for other threads to join, for each entry in conntrack. Listing an entry takes about 3 µs.
 const JOIN_TIME_PER_ENTRY: Duration = Duration::from_nanos(100);
 
-/// Whether a listing may share its dump with other users.
+/// Whether a conntrack dump may be shared with other threads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Dump {
-    /// The dump begins at once, and no other user can slow it down. For work on which traffic depends.
+    /// The dump begins at once, and no other thread can slow it down. For work on which traffic depends.
     Private,
-    /// The dump serves all users that ask at about the same time. This blocks the thread.
+    /// One conntrack dump serves all threads that ask at about the same time. Blocks the calling thread.
     Shared,
 }
 
-/// Receives the duration and the number of deleted entries from [`Flows::end`]. `()` discards them.
+/// Receives the duration and the number of deleted conntrack entries from [`Flows::end`]. `()` discards them.
 pub(crate) trait DeletionObserver: std::fmt::Debug + Send + Sync {
     fn deleted(&self, _took: Duration, _entries: usize) {}
 }
@@ -60,7 +60,7 @@ impl DeletionObserver for () {}
 pub struct Flows {
     channel: Channel<NetlinkSocket>,
     service: Arc<Service>,
-    /// Whether the last deletion failed, so that a kernel without ctnetlink is reported once.
+    /// Whether the last conntrack deletion failed, so that a kernel without ctnetlink is reported once.
     is_failing: bool,
     observer: Box<dyn DeletionObserver>,
 }
@@ -80,7 +80,7 @@ impl Flows {
         self.service.events.subscribe()
     }
 
-    /// Visits the entries that pass a filter. An entry may come twice. Returns the cost of the listing in entries.
+    /// Visits the conntrack entries that match `filter`, some possibly twice. Returns the number of entries processed, as the dump's cost.
     pub(crate) async fn list(
         &mut self,
         dump: Dump,
@@ -118,7 +118,7 @@ impl Flows {
         Ok(admitted)
     }
 
-    /// Visits and counts the entries that the kernel sends. The kernel applies as much of the filter as it can.
+    /// Visits and counts the conntrack entries that the kernel sends. The kernel applies as much of the filter as it can.
     async fn dump(
         &mut self,
         filter: Filter<'_>,
@@ -140,7 +140,7 @@ impl Flows {
         Ok(sent)
     }
 
-    /// Whether the default zone has an entry with these addresses and ports.
+    /// Whether conntrack's default zone has an entry for a connection from `client` to `front`.
     pub(crate) async fn has(
         &mut self,
         front: Destination,
@@ -156,7 +156,7 @@ impl Flows {
         }
     }
 
-    /// Deletes entries by their ID, so a newer entry with the same addresses and ports stays.
+    /// Deletes conntrack entries by their ID, so a newer entry with the same addresses and ports stays.
     pub(crate) async fn delete(&mut self, entries: &[Identity]) -> Result<(), KernelError> {
         for some in entries.chunks(MAX_PENDING_REQUESTS) {
             let requests = Vec::from_iter(some.iter().map(request::delete));
@@ -170,7 +170,7 @@ impl Flows {
         Ok(())
     }
 
-    /// Deletes the entries that pass `filter` and for which `is_stale` holds. Returns whether that worked.
+    /// Deletes the conntrack entries that match `filter` and `is_stale`. Returns true if the dump and all deletions succeeded.
     pub(crate) async fn end(
         &mut self,
         filter: Filter<'_>,

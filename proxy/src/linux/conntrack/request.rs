@@ -75,7 +75,7 @@ impl Filter<'_> {
     }
 }
 
-/// The dump request for the servers of one family, filtered by the port and address if all share them. `None` if it has no server.
+/// The conntrack dump request for the virtual servers in `family`, filtered by port and IP if all share them. `None` if there are none.
 fn list(
     family: Family,
     protocol: Protocol,
@@ -101,7 +101,7 @@ fn list(
     Some(message(Some(family), GET, select(by, &tuple)))
 }
 
-/// The attributes that filter a dump by these parts of the original tuple.
+/// The attributes that filter a conntrack dump by these parts of the original tuple.
 fn select(by: u32, tuple: &[Part]) -> Vec<DefaultNla> {
     let flags = DefaultNla::new(ORIG_FLAGS, by.to_ne_bytes().to_vec());
     vec![nested(TUPLE_ORIG, tuple), nested(FILTER, &[flags])]
@@ -131,7 +131,7 @@ pub(super) fn about(
     mut attributes: Vec<DefaultNla>,
 ) -> NetfilterMessage {
     attributes.push(tuple(TUPLE_ORIG, entry.tuple));
-    // A kernel without zones refuses the attribute.
+    // A kernel without conntrack zones refuses the attribute.
     if entry.tuple.zone != 0 {
         attributes.push(DefaultNla::new(ZONE, entry.tuple.zone.to_be_bytes().into()));
     }

@@ -22,14 +22,14 @@ pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The handle of a worker thread. Dropping it ends the thread.
+/// The handle of a conntrack worker thread. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct Worker {
     requests: mpsc::Sender<oneshot::Sender<()>>,
     _running: oneshot::Sender<()>,
 }
 
-/// The queue from which the thread takes its requests.
+/// The queue from which the conntrack worker thread takes its requests.
 pub(crate) struct Requests(mpsc::Receiver<oneshot::Sender<()>>);
 
 impl Worker {
@@ -60,15 +60,15 @@ impl Worker {
         Ok(Self { requests, _running })
     }
 
-    /// Wakes the thread. The returned channel closes when the thread has done the work.
+    /// Wakes the worker thread. The returned channel closes when the thread has done the work.
     pub(crate) fn wake(&self) -> oneshot::Receiver<()> {
         let (request, done) = oneshot::channel();
-        // If the queue is full, the thread wakes anyway.
+        // If the request queue is full, the worker thread wakes anyway.
         let _ = self.requests.try_send(request);
         done
     }
 
-    /// Wakes the thread. While conntrack has few entries, also waits for the result, so that the next report includes it.
+    /// Wakes the worker thread. While conntrack has few entries, also waits for the result, so that the next report includes it.
     pub(crate) async fn ask(&self) {
         let is_quick = of_conntrack("count").is_none_or(|count| count <= MAX_AWAITED_ENTRIES);
         let done = self.wake();
@@ -79,7 +79,7 @@ impl Worker {
 }
 
 impl Requests {
-    /// Waits for requests. They count as done when they are dropped.
+    /// Waits for requests to the worker thread. Dropping a returned sender signals that its request is done.
     pub(crate) async fn next(&mut self) -> Vec<oneshot::Sender<()>> {
         let mut all = Vec::new();
         if self.0.recv_many(&mut all, MAX_QUEUED_REQUESTS).await == 0 {

@@ -56,7 +56,7 @@ const AF_INET6: u16 = 10;
 const F_PERSISTENT: u32 = 1;
 const F_ONE_PACKET: u32 = 4;
 const F_SCHEDULER: u32 = 0x38;
-/// `IP_VS_CONN_F_FWD_MASK` and the methods.
+/// `IP_VS_CONN_F_FWD_MASK` and the IPVS forwarding methods.
 const FWD_MASK: u32 = 7;
 const FWD_MASQ: u32 = 0;
 const FWD_TUNNEL: u32 = 2;
@@ -83,7 +83,7 @@ fn af(family: Family) -> u16 {
     }
 }
 
-/// Writes the attributes that identify a service.
+/// Writes the attributes that identify an IPVS service.
 fn identity(out: &mut Block, id: VirtualServerId) {
     out.put(SVC_AF, &af(id.family()).to_ne_bytes());
     match id {
@@ -100,7 +100,7 @@ fn identity(out: &mut Block, id: VirtualServerId) {
     }
 }
 
-/// The attributes of a request about a service.
+/// The netlink attributes that select the IPVS service `id` in a request.
 pub(super) fn about(id: VirtualServerId) -> Block {
     Block::of(|out| out.nest(CMD_SERVICE, |out| identity(out, id)))
 }
@@ -126,7 +126,7 @@ fn one_client(id: VirtualServerId) -> u32 {
     }
 }
 
-/// Writes the attributes that identify a destination.
+/// Writes the attributes that identify an IPVS destination.
 pub(super) fn dest_identity(out: &mut Block, addr: SocketAddr) {
     out.put(DEST_ADDR_FAMILY, &af(Family::of(addr.ip())).to_ne_bytes());
     put_addr(out, DEST_ADDR, addr.ip());
@@ -151,7 +151,7 @@ pub(super) fn dest(out: &mut Block, server: &RealServer) {
     }
 }
 
-/// The address in an attribute of 16 bytes.
+/// Decodes the IP in a 16-byte IPVS address attribute.
 fn addr_of(family: Family, value: &[u8]) -> Option<IpAddr> {
     match family {
         Family::V4 => address(value.get(..4)?),
@@ -165,7 +165,7 @@ fn family_from(af: u16) -> Option<Family> {
         .find(|family| self::af(*family) == af)
 }
 
-/// A service from a dump. `None` if our types cannot express it (a protocol other than TCP, UDP, SCTP).
+/// Decodes an IPVS service from a dump. `None` if its protocol is not TCP, UDP or SCTP.
 pub(super) fn service_from(bytes: &[u8]) -> Result<Option<VirtualServer>, Malformed> {
     let service = attributes(bytes).checked()?;
     let name = service.text(SVC_SCHED_NAME).unwrap_or_default();
@@ -211,7 +211,7 @@ pub(super) fn traffic_from(bytes: &[u8]) -> Result<Traffic, Malformed> {
     })
 }
 
-/// A destination of the service `of`, from a dump. `None` if it has no address or port.
+/// Decodes a destination of the IPVS service `of`, from a dump. `None` if it has no address or port.
 pub(super) fn dest_from(
     of: VirtualServerId,
     bytes: &[u8],
@@ -226,7 +226,7 @@ pub(super) fn dest_from(
         addr: SocketAddr::new(addr, port),
         weight: dest.u32(DEST_WEIGHT).unwrap_or(0),
         is_limited: dest.u32(DEST_U_THRESH).is_some_and(|most| most > 0),
-        // Some kernels show a server on this node as "local node", however it was created.
+        // Some kernels show a real server on this node as "local node", however it was created.
         forwarding: match dest.u32(DEST_FWD_METHOD).unwrap_or(0) & FWD_MASK {
             FWD_TUNNEL => Forwarding::Tunnel,
             FWD_ROUTE => Forwarding::Route,
@@ -235,7 +235,7 @@ pub(super) fn dest_from(
     }))
 }
 
-/// How many established TCP connections a destination in a dump has.
+/// How many established TCP connections a dumped IPVS destination has.
 pub(super) fn active_from(bytes: &[u8]) -> Result<u32, Malformed> {
     Ok(find(bytes, DEST_ACTIVE_CONNS)?
         .and_then(u32_of)

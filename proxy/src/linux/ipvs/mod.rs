@@ -1,6 +1,6 @@
 //! IPVS of one network namespace, over generic netlink.
 //!
-//! Since Linux 5.16, the request for the family makes the kernel load `ip_vs`; `module.rs` is for older ones. The kernel loads a
+//! Since Linux 5.16, the request for the netlink family makes the kernel load `ip_vs`; `module.rs` is for older ones. The kernel loads a
 //! scheduler when a service names it. Changes are first sent as "new", and as "set" if the object exists, many to a datagram. One dump has
 //! all virtual servers, but their real servers take a dump each.
 
@@ -112,7 +112,7 @@ impl<S: Socket> IpVs<S> {
             Err(e) => return Err(refused("find the netlink family IPVS", e)),
         };
         let mut ipvs = Self { channel, family };
-        // Any process may resolve the family, but only one with CAP_NET_ADMIN gets an answer from it.
+        // Any process may resolve the netlink family, but only one with CAP_NET_ADMIN gets an answer from IPVS.
         let request = ipvs.message(command::GET_INFO, Block::default());
         match ipvs.channel.get(request, |_, _| Ok(())).await? {
             Ok(()) => Ok(ipvs),
@@ -165,7 +165,7 @@ impl<S: Socket> IpVs<S> {
         errors.into_iter().collect()
     }
 
-    /// Sends the operations with the given indices, as "set" if `existing`, and reports the result of each.
+    /// Sends the IPVS operations at `indices`, as updates if `existing` and as creations otherwise. Returns each operation's outcome.
     async fn pass<'a>(
         &mut self,
         ops: &'a [Op],
@@ -279,7 +279,7 @@ impl<S: Socket> IpVs<S> {
         }
     }
 
-    /// Whether a virtual server exists. One request.
+    /// Whether a virtual server exists. Takes one netlink request.
     pub(crate) async fn has(&mut self, id: VirtualServerId) -> Result<bool, KernelError> {
         let request = self.message(command::GET_SERVICE, attr::about(id));
         match self.channel.get(request, |_, _| Ok(())).await? {

@@ -14,14 +14,14 @@ pub enum VirtualServerId {
     Address {
         /// The virtual IP.
         addr: IpAddr,
-        /// Port.
+        /// The port that clients connect to.
         port: u16,
-        /// Protocol.
+        /// The transport protocol: TCP, UDP or SCTP.
         protocol: Protocol,
     },
     /// A virtual server identified by firewall mark and IP family.
     Fwmark {
-        /// The mark, not 0.
+        /// The firewall mark, not 0.
         mark: u32,
         /// The IP family of the real servers.
         family: Family,
@@ -47,7 +47,7 @@ pub struct VirtualServer {
     pub scheduler: Cow<'static, str>,
     /// Scheduler flags 1 to 3 as in `ip_vs.h` (`IP_VS_SVC_F_SCHED1` ...). `sh` and `mh` always get their fallback flag.
     pub sched_flags: u32,
-    /// Persistence in seconds; `None`: not persistent.
+    /// The IPVS persistence (session affinity) timeout in seconds; `None`: not persistent.
     pub persistence: Option<u32>,
     /// Whether another program enabled one-packet scheduling (`ipvsadm --ops`) or a wider persistence netmask (`--netmask`). Writing the
     /// virtual server resets both.
@@ -60,7 +60,7 @@ pub enum Forwarding {
     /// Destination NAT.
     #[default]
     Masq,
-    /// Encapsulation to the server's node.
+    /// Encapsulation to the real server's node.
     Tunnel,
     /// Direct routing.
     Route,
@@ -69,11 +69,11 @@ pub enum Forwarding {
 /// A real server (`ip_vs_dest`) of a virtual server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RealServer {
-    /// Address and port.
+    /// The endpoint's IP and target port.
     pub addr: SocketAddr,
     /// The scheduling weight. With 0, the real server gets no new connections, but existing connections survive.
     pub weight: u32,
-    /// Forwarding method.
+    /// The IPVS forwarding method: NAT, tunnel or direct routing.
     pub forwarding: Forwarding,
     /// The real server has a connection limit (`ipvsadm --u-threshold`). Writing `true` sets the limit to one, and `false` removes it.
     pub is_limited: bool,

@@ -31,8 +31,8 @@ pub(crate) async fn raise_tcp<S: Socket>(
     Ok(())
 }
 
-/// Sets the timeouts for TCP, TCP after FIN, and UDP, if they differ. Zero leaves a timeout unchanged. The previous values go
-/// into `record`. Returns the changed timeouts.
+/// Sets the IPVS timeouts for TCP, TCP after FIN, and UDP, if they differ. Zero leaves a timeout unchanged. The previous values go into the
+/// state file `record`. Returns the changed timeouts.
 pub(crate) async fn set<S: Socket>(
     ipvs: &mut IpVs<S>,
     timeouts: [Duration; 3],
@@ -65,7 +65,7 @@ pub(crate) async fn set<S: Socket>(
     Ok(corrected)
 }
 
-/// Restores the timeouts that [`set`] changed, unless another program has changed them since, and clears the record.
+/// Restores the IPVS timeouts that [`set`] changed, unless another program has changed them since, and clears the state file.
 pub(crate) async fn restore<S: Socket>(
     ipvs: &mut IpVs<S>,
     record: &Record,

@@ -21,7 +21,7 @@ fn names() -> impl Iterator<Item = (Family, String)> {
     [(Family::V4, "ip"), (Family::V6, "ip6")]
         .into_iter()
         .flat_map(|(family, prefix)| {
-            // The file exists while the module is loaded.
+            // The file exists while the `ip_tables` or `ip6_tables` module is loaded.
             let names =
                 std::fs::read_to_string(format!("/proc/thread-self/net/{prefix}_tables_names"));
             let names: Vec<String> = names
@@ -70,7 +70,7 @@ pub(crate) fn filters() -> Result<Vec<StrictChain>, KernelError> {
 /// Removes the chains that `goes` selects, and the jumps to them from built-in chains. Each table changes atomically. The other rules keep
 /// their counters.
 pub(crate) fn remove(goes: impl Fn(&Table, &Chain) -> bool) -> Result<(), KernelError> {
-    // A pod does not see the host's lock. The kernel then refuses a table whose number of rules has changed since it was read.
+    // A pod does not see the host's xtables lock. The kernel then refuses a table whose number of rules has changed since it was read.
     let _lock = File::open(LOCK).and_then(|file| file.lock().map(|()| file));
     for table in tables() {
         let table = table?;

@@ -20,7 +20,7 @@ const SET_ADD_COUNTERS: libc::c_int = 65;
 const NAME: usize = 32;
 /// Length of `struct xt_counters`.
 const COUNTERS: usize = 16;
-/// The maximum number of attempts to read a table that other programs are changing.
+/// The maximum number of attempts to read an `iptables-legacy` table that other programs are changing.
 const MAX_READ_TRIES: usize = 5;
 
 pub(super) fn read(family: Family, name: &str) -> io::Result<Table> {

@@ -48,7 +48,7 @@ pub(crate) struct Table {
     bytes: Vec<u8>,
 }
 
-/// A table without some of its entries.
+/// An `iptables-legacy` table after the removal of some chains and rules.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PrunedTable {
     pub(super) hooks: Hooks,

@@ -33,7 +33,7 @@ pub(super) fn link(payload: &[u8]) -> Result<Dummy, Malformed> {
     })
 }
 
-/// Decodes an address, unless it is the link's own link-local address.
+/// Decodes an interface address, unless it is the link's own link-local address.
 pub(super) fn interface_address(payload: &[u8]) -> Result<Option<rt::Address<'_>>, Malformed> {
     Ok(rt::address(payload)?.filter(|address| !is_link_local(address.ip)))
 }

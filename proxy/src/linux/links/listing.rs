@@ -20,9 +20,9 @@ const MAX_LISTED_ADDRESSES: usize = 16_384;
 /// Tracks the IPv4 address assignments on `kube-ipvs0`. Each read of the kernel's state resynchronises it.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
-    /// The number of IPs assigned to the interface.
+    /// The number of IPs assigned to `kube-ipvs0`.
     listed: usize,
-    /// The IPs that have a route but are not yet assigned to the interface.
+    /// The IPs that have a local route but are not yet assigned to `kube-ipvs0`.
     waiting: BTreeSet<IpAddr>,
     /// Whether exceeding `MAX_LISTED_ADDRESSES` has been logged.
     is_logged: bool,
@@ -36,7 +36,7 @@ impl Listing {
         self.take(MAX_LISTED_AT_ONCE.saturating_sub(listed))
     }
 
-    /// Records a newly routed IP. Returns whether to assign it to the interface immediately.
+    /// Records a newly routed IP. Returns whether to assign it to `kube-ipvs0` immediately.
     pub(super) fn add(&mut self, addr: IpAddr) -> bool {
         let now = self.listed < MAX_LISTED_AT_ONCE;
         if now {
@@ -59,7 +59,7 @@ impl Listing {
         self.add(next).then_some(next)
     }
 
-    /// Takes the next batch of waiting IPs to assign to the interface.
+    /// Takes the next batch of waiting IPs to assign to `kube-ipvs0`.
     pub(super) fn turn(&mut self) -> Vec<IpAddr> {
         if self.listed + self.waiting.len() > MAX_LISTED_ADDRESSES
             && !std::mem::replace(&mut self.is_logged, true)
@@ -85,7 +85,7 @@ impl Listing {
     }
 }
 
-/// The two messages that assign an already routed IP to the interface, and delete the extra route that the kernel appends after ours.
+/// The two messages that assign an already routed IP to `kube-ipvs0`, and delete the extra route that the kernel appends after ours.
 pub(super) fn entry(addr: IpAddr, index: u32) -> impl Iterator<Item = Message> {
     add_address(addr, index)
         .into_iter()

@@ -18,7 +18,7 @@ use super::Message;
 /// `RT_TABLE_LOCAL`.
 pub(super) const TABLE_LOCAL: u8 = 255;
 
-/// The rtnetlink number of a family.
+/// The rtnetlink number of an IP family.
 pub(super) fn af(family: Family) -> AddressFamily {
     match family {
         Family::V4 => AddressFamily::Inet,
@@ -83,9 +83,9 @@ pub(super) fn local_route(addr: IpAddr, index: u32) -> RouteMessage {
 /// The attributes of a local route that affect this node's own connections to a Service IP.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RouteOptions {
-    /// The preferred source.
+    /// The route's preferred source IP.
     pub(super) source: Option<IpAddr>,
-    /// The route's MTU. Without it, sockets take that of `lo`, and announce an MSS that no link of the node carries.
+    /// The route's MTU. Without it, sockets take the MTU of `lo`, and announce an MSS that no link of the node carries.
     pub(super) mtu: Option<u32>,
 }
 

@@ -47,7 +47,7 @@ use message::{
 
 type Message = Request<RouteNetlinkMessage>;
 
-/// The result of [`Links::intact`].
+/// Whether `kube-ipvs0` or the sampled Service IP is missing, as found by [`Links::intact`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intact {
     Whole,
@@ -62,7 +62,7 @@ pub(crate) struct Links<S> {
     node_v4: Option<Ipv4Addr>,
     node_v6: Option<Ipv6Addr>,
     mtu: Option<u32>,
-    /// Addresses in these networks are left unchanged.
+    /// Addresses on `kube-ipvs0` in these networks are left unchanged.
     excluded: Vec<IpNet>,
     /// The interface index of `kube-ipvs0`, if known.
     index: Option<u32>,
@@ -143,7 +143,7 @@ impl<S: Socket> Links<S> {
         if self.find().await?.is_some() {
             return Ok(());
         }
-        // The kernel loads the driver, which then rejects this MAC address (`dummy_validate`).
+        // The kernel loads the `dummy` driver, which then rejects this MAC address (`dummy_validate`).
         match self.create(LinkAttribute::Address(vec![0; 6])) {
             Err(KernelError::Refused { source, .. }) if source.kind() == AddrNotAvailable => Ok(()),
             result => result,
@@ -169,7 +169,7 @@ impl<S: Socket> Links<S> {
         }
     }
 
-    /// Converts the existing addresses on the interface to ferrolb's form. If the interface was just brought up (`raised`), also deletes
+    /// Gives the existing addresses on `kube-ipvs0` ferrolb's local routes. If the interface was just brought up (`raised`), also deletes
     /// the routes that the kernel re-created after ours, which survive while the interface is down.
     async fn adopt(&mut self, index: u32, raised: bool) -> Result<(), KernelError> {
         let mut addresses = read::addresses(&mut self.channel, Family::V4, index).await?;
@@ -297,7 +297,7 @@ impl<S: Socket> Links<S> {
             let mut whole = Outcome::Done;
             for (at, outcome) in outcomes.by_ref().take(count).enumerate() {
                 if let Outcome::Refused(e) = &outcome {
-                    // The dummy was deleted, and perhaps created again with another index.
+                    // `kube-ipvs0` was deleted, and perhaps created again with another index.
                     if e.raw_os_error() == Some(Errno::ENODEV as i32) {
                         self.index = None;
                     }
@@ -355,7 +355,7 @@ impl<S: Socket> Links<S> {
                 misrouted.insert(*addr);
             }
         }
-        // An IPv4 address belongs on the interface too, where people look for it.
+        // An IPv4 address belongs on `kube-ipvs0` too, where operators look for it.
         let is_bare =
             |addr: &IpAddr| addr.is_ipv4() && !v4.contains_key(addr) && !self.excludes(*addr);
         let bare = routes.into_keys().filter(is_bare).collect();

@@ -82,8 +82,8 @@ pub(super) async fn addresses<S: Socket>(
     }
 }
 
-/// Local host routes through the link with their options. If several lead to one address, the one with its family's source in
-/// `sources` is used. `protocol`: only routes of this origin.
+/// The local host routes through interface `index`, by destination. Among routes to the same IP, one whose source is in `sources` wins.
+/// `protocol` filters by route protocol.
 pub(super) async fn routes<S: Socket>(
     channel: &mut Channel<S>,
     index: u32,

@@ -41,7 +41,7 @@ impl From<Error> for KernelError {
 }
 
 pub(crate) trait OutcomeExt {
-    /// The outcome as an error of the operation `what`. `None` if it was done.
+    /// Converts a netlink outcome to an error for the operation `what`. `None` on success.
     fn error(self, what: impl FnOnce() -> String) -> Option<KernelError>;
 }
 
@@ -83,8 +83,8 @@ pub(crate) fn nested<T: Nla>(kind: u16, inner: &[T]) -> DefaultNla {
     Block::of(|block| block.add(inner)).nested(kind)
 }
 
-/// An nfnetlink message with untyped attributes. The crate's typed messages drop the flag of a nested attribute that they do not know,
-/// and the kernel requires that flag.
+/// An nfnetlink message with untyped attributes. The netlink library's typed messages drop the flag of a nested attribute that they do not
+/// know, and the kernel requires that flag.
 pub(crate) fn netfilter_message(
     subsys: NetfilterSubsystem,
     family: NetfilterProtoFamily,

@@ -22,7 +22,7 @@ const NF_ACCEPT: u32 = 1;
 pub(super) const UPDATE: u32 = 1;
 pub(super) const DELETE: u32 = 2;
 
-/// The number that `nft` uses for a register: that of a 128-bit register if one starts there.
+/// Converts a 32-bit register number to the number that `nft` uses, which names the 128-bit register if one starts at `at`.
 pub(super) fn register(at: u32) -> u32 {
     let word = at - REG32;
     if word.is_multiple_of(4) {
@@ -86,7 +86,7 @@ pub(super) fn dynset(map: &str, op: u32, data: Option<u32>, seconds: Option<u32>
     other("dynset", attributes)
 }
 
-/// Updates an element, and counts the packet in it (`NFTA_DYNSET_EXPR`).
+/// The expression that adds or refreshes an element of `set`, and increments the element's counter (`NFTA_DYNSET_EXPR`).
 pub(super) fn count_in(set: &str) -> Expression {
     let counter = nested(7, &[string(1, "counter")]);
     let attributes = vec![

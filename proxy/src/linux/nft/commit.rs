@@ -189,7 +189,7 @@ async fn commit<'a, S: Socket>(
                 continue;
             };
             match error.raw_os_error().map(Errno::from_raw) {
-                // Deleted already.
+                // The element is already deleted.
                 Some(Errno::ENOENT) if !unit.add => {}
                 Some(Errno::EEXIST | Errno::EBUSY) if unit.add && !unit.replaces => {
                     unit.replaces = true;

@@ -75,7 +75,7 @@ pub(super) type BaseHook = (InetHookNumber, i32, String);
 /// A set's flags, key type and data type.
 pub(super) type SetKind = (SetFlags, u32, Option<u32>);
 
-/// An element from a dump.
+/// An nftables set element from a netlink dump.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct DumpedElement {
     pub(super) key: Vec<u8>,
@@ -87,7 +87,7 @@ pub(super) struct DumpedElement {
     pub(super) value: Option<Value>,
 }
 
-/// A chain in the kernel.
+/// An nftables chain from a netlink dump.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DumpedChain {
     pub(super) name: String,
@@ -101,7 +101,7 @@ pub(super) struct DumpedChain {
     pub(super) drops: bool,
 }
 
-/// The attributes of an object after its header, if it is in our table; otherwise `None`.
+/// The attributes of an nftables object after its header, if it is in `table`; otherwise `None`.
 fn ours(payload: &[u8], table: TableId) -> Result<Option<Attributes<'_>>, Malformed> {
     let name = find(behind(payload, HEADER)?, TABLE)?.and_then(text);
     let is_ours = payload.first() == Some(&table.family.into()) && name == Some(table.name);
@@ -113,7 +113,7 @@ pub(crate) fn object(payload: &[u8]) -> Result<Attributes<'_>, Malformed> {
     attributes(behind(payload, HEADER)?).checked()
 }
 
-/// The generation of the ruleset.
+/// Decodes the generation ID of the nftables ruleset.
 pub(super) fn generation(payload: &[u8]) -> Result<Option<u32>, Malformed> {
     Ok(object(payload)?.be32(GEN_ID))
 }
@@ -159,7 +159,7 @@ fn any_chain(block: &Attributes<'_>) -> Result<Option<DumpedChain>, Malformed> {
 /// A base chain that sees IP traffic at input, forward or output, its table's family, and whether its policy is drop.
 type FilterChain = (StrictChain, NetfilterProtoFamily, bool);
 
-/// Decodes a chain of any table, if it is a [`FilterChain`].
+/// Decodes an nftables chain. `None` unless it is an IP base chain at the input, forward or output hook.
 pub(super) fn filter_chain(payload: &[u8]) -> Result<Option<FilterChain>, Malformed> {
     let number = NetfilterProtoFamily::from(payload.first().copied().unwrap_or_default());
     let family = match number {
@@ -203,7 +203,7 @@ pub(super) fn denies_all(payload: &[u8]) -> Result<bool, Malformed> {
     Ok(false)
 }
 
-/// A rule in the kernel.
+/// An nftables rule from a netlink dump.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DumpedRule {
     pub(super) chain: String,
@@ -239,7 +239,7 @@ fn counted(expression: &[u8]) -> Result<Option<u64>, Malformed> {
     Ok(counter.be64(COUNTER_PACKETS))
 }
 
-/// The elements in one message of a dump. `chains` lists the chain names that verdicts may have.
+/// Decodes the set elements in one message of a dump. `chains` lists the chain names that verdicts may have.
 pub(super) fn element_list(
     payload: &[u8],
     table: TableId,

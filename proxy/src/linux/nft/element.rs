@@ -95,7 +95,7 @@ pub(super) fn entries(list: &mut Block, set: &SetDef, element: &Element, add: bo
     Some(())
 }
 
-/// The message that adds (`true`) or deletes these entries.
+/// The message that adds the encoded elements to `set` if `add`, and deletes them otherwise.
 pub(super) fn message(table: TableId, set: &SetDef, entries: Block, add: bool) -> Message {
     let message = list(table, set, entries);
     if add {
@@ -116,7 +116,7 @@ pub(super) fn list(table: TableId, set: &SetDef, entries: Block) -> SetElementMe
     }
 }
 
-/// First and last key of an element, in bytes.
+/// Encodes the first and last key of a set element's range. `None` if `key` does not match `fields`.
 fn bounds(fields: &[Field], key: &ElementKey) -> Option<(Bytes, Bytes)> {
     if fields.len() != key.parts().count() {
         return None;
@@ -220,7 +220,7 @@ pub(super) fn elements(set: &SetDef, mut dumped: Vec<DumpedElement>) -> BTreeSet
             })
             .collect();
     }
-    // At the same key, an end sorts before a start.
+    // At the same key, an interval's end sorts before a start.
     dumped.sort_by(|a, b| a.key.cmp(&b.key).then(b.end.cmp(&a.end)));
     let mut out = BTreeSet::new();
     let mut open: Option<DumpedElement> = None;

@@ -50,7 +50,7 @@ const UDATA_SET_COMMENT: u8 = 7;
 const HOST_ENDIAN: u32 = 1;
 pub(super) const BIG_ENDIAN: u32 = 2;
 
-/// Type number and length in bytes of a key.
+/// The `nft` type number and the length in bytes of a set's key.
 pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
     key.iter().fold((0, 0), |(kind, len), field| {
         let (k, l) = match field {
@@ -61,7 +61,7 @@ pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
             Field::Interface => (TYPE_IFNAME, InterfaceName::SIZE as u32),
             Field::Mark => (TYPE_MARK, 4),
             Field::Class => (TYPE_CLASSID, 4),
-            // `nft` 0.9.8 aborts on an integer. Later versions go by the `typeof`.
+            // `nft` 0.9.8 aborts on an integer key type. Later versions use the set's `typeof` declaration.
             Field::Slot => (TYPE_MARK, 4),
             Field::InterfaceIndex => (TYPE_IFINDEX, 4),
             Field::Mac => (TYPE_ETHERADDR, 6),
@@ -72,7 +72,7 @@ pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
     })
 }
 
-/// Whether the kernel's type number is that of this key. `nft` and earlier versions of ferrolb call a slot an integer.
+/// Whether the kernel's type `number` matches a set's `key`. `nft` and earlier ferrolb versions declare an endpoint index as an integer.
 pub(super) fn is_key_type(number: u32, key: &[Field]) -> bool {
     let (own, _) = key_type(key);
     number == own || key.last() == Some(&Field::Slot) && number == own ^ TYPE_MARK ^ TYPE_INTEGER
@@ -104,7 +104,7 @@ pub(super) fn end() -> Message {
 }
 
 pub(super) fn udata(out: &mut Vec<u8>, kind: u8, value: &[u8]) {
-    // A length is one byte. Longer comments are cut.
+    // A user data length is one byte. Longer comments are cut.
     let len = value.len().min(250) as u8;
     out.extend([kind, len]);
     out.extend(value.iter().take(len.into()));

@@ -44,10 +44,10 @@ pub(super) struct Lowered {
     pub(super) sets: Vec<AnonymousSet>,
 }
 
-/// Lowers the statements of a rule. Its anonymous sets are numbered from `id` on.
+/// Compiles a rule's statements to nftables expressions. The rule's anonymous sets are numbered from `id` on.
 pub(super) fn lower(statements: &[Statement], id: u32) -> Lowered {
     let (mut out, mut sets) = (Vec::new(), Vec::new());
-    // A family that was matched once need not be matched again in the same rule.
+    // An IP family that was matched once need not be matched again in the same rule.
     let mut known = None;
     for statement in statements {
         if let Some(family) = implied(statement)
@@ -200,7 +200,7 @@ fn has_name(key: MetaKey, name: &str, out: &mut Vec<Expression>) {
     out.extend([meta(key, REG32), compare(Equal, name)]);
 }
 
-/// `selector set selector & mask ^ xor`.
+/// Emits the expressions for `selector set selector & mask ^ xor`.
 fn change(selector: Selector, mask: u32, xor: u32, out: &mut Vec<Expression>) {
     load(REG32, &[selector], out);
     out.push(bitwise(bytes(selector, mask), bytes(selector, xor)));
@@ -249,7 +249,7 @@ fn dnat_by_slot(family: Family, slot: Slot, map: &str, out: &mut Vec<Expression>
     out.push(dnat(family, Some(after_address)));
 }
 
-/// Translates the destination to the address in the first register, and to the port in another.
+/// Translates the destination to the address in the first register, and to the port in the register `port`.
 fn dnat(family: Family, port: Option<u32>) -> Expression {
     let to = register(REG32);
     // NFT_NAT_DNAT, the family, the lowest and the highest address.
@@ -267,7 +267,7 @@ fn dnat(family: Family, port: Option<u32>) -> Expression {
     other("nat", attributes)
 }
 
-/// The family that must be matched before a statement. Conntrack keys need none: they do not match on the other family.
+/// The IP family that must be matched before a statement. Conntrack keys need none: they do not match on the other family.
 fn implied(statement: &Statement) -> Option<Family> {
     match *statement {
         Statement::Family(f) | Statement::Dnat(f, ..) | Statement::DnatToSelf(f) => Some(f),

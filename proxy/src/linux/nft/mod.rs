@@ -41,7 +41,7 @@ use rule::{Element, ElementKey, Table, Value, Verdict};
 use table_id::TableId;
 pub(crate) use table_id::{TableRef, query_all};
 
-/// Elements by set.
+/// The elements of an nftables table's sets, by set name.
 pub(crate) type Elements = BTreeMap<&'static str, BTreeSet<Element>>;
 
 /// The maximum number of attempts to write the table's sets, chains and rules if the kernel does not answer.
@@ -84,7 +84,7 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// Names the interfaces of the base chains, for the next [`Nft::prepare`]. Only a `netdev` table has any.
+    /// Sets the interfaces to which the base chains attach, for the next [`Nft::prepare`]. Only a `netdev` table has any.
     pub(crate) fn set_devices(&mut self, devices: &BTreeSet<String>) {
         if !self.table.is_netdev() {
             return;
@@ -131,7 +131,7 @@ impl<S: Socket> Nft<S> {
             }
             match self.update(&present).await {
                 Ok(()) => return self.sweep(&present).await,
-                // Repeating the transaction would add the rules twice, so its result is read instead.
+                // Repeating the transaction would add the rules twice, so the table is read again instead.
                 Err(error) if error.is_unanswered() && !tries.is_empty() => {}
                 Err(error) => return Err(error),
             }
@@ -153,7 +153,7 @@ impl<S: Socket> Nft<S> {
         })
     }
 
-    /// Whether the kernel has the table, in any version.
+    /// Whether the kernel has an nftables table with this name, even one with outdated rules.
     pub(crate) async fn exists(&mut self) -> Result<bool, KernelError> {
         let present = self.present().await;
         Ok(!present.map_err(unsupported)?.is_empty())
@@ -219,7 +219,7 @@ impl<S: Socket> Nft<S> {
         Ok((out, present.is(&self.table)))
     }
 
-    /// Whether the table is complete and has the elements `held`. The elements are read only if a ruleset of
+    /// Whether the table has its sets, chains and rules, and exactly the set elements in `held`. The elements are read only if a ruleset of
     /// the network namespace has changed since they were last verified.
     pub(crate) async fn verify(&mut self, held: &Elements) -> Result<bool, KernelError> {
         // Read the generation first, so that a concurrent change gets a later generation.
@@ -253,7 +253,7 @@ impl<S: Socket> Nft<S> {
         self.some_learned(set, usize::MAX).await
     }
 
-    /// Like `learned`, but stops reading once it has `enough` elements.
+    /// Reads a dynamic set's keys and packet counts, and stops once it has `enough` elements.
     pub(crate) async fn some_learned(
         &mut self,
         set: &str,
@@ -308,7 +308,7 @@ impl<S: Socket> Nft<S> {
         read::strict_chains(&mut self.channel).await
     }
 
-    /// Whether the base chains work, have the right number of rules, and are not a reloaded copy. This takes one request while nobody
+    /// Whether the base chains are active, have the right number of rules, and are not a reloaded copy. This takes one request while nobody
     /// changes any ruleset in the network namespace, and about one more for each base chain after a change. It reads no elements.
     pub(crate) async fn intact(&mut self) -> Result<bool, KernelError> {
         // Read the generation before the chains, so that a concurrent change gets a later generation.
@@ -328,7 +328,7 @@ impl<S: Socket> Nft<S> {
                 return Ok(false);
             }
         }
-        // `nft list` omits the fingerprints, so a saved copy has none. The table's handle would miss a reload after `flush table`.
+        // `nft list` omits the rule fingerprints, so a saved ruleset has none. The table's handle would miss a reload after `flush table`.
         let with_rules = base_chains().filter(|chain| !chain.rules.is_empty());
         if let Some(chain) = with_rules.min_by_key(|chain| chain.rules.len()) {
             let rules = read::rules(&mut self.channel, self.id, Some(chain.name)).await?;
@@ -366,7 +366,7 @@ impl<S: Socket> Nft<S> {
         errors
     }
 
-    /// Like `apply_verified`, but returns only the first error.
+    /// Applies set element operations like `apply_verified`, but returns only the first error.
     pub(crate) async fn apply_all(&mut self, ops: &[Op]) -> Result<(), KernelError> {
         if ops.is_empty() {
             return Ok(());
@@ -375,7 +375,7 @@ impl<S: Socket> Nft<S> {
         errors.next().map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Like `apply_all`, for worker threads. It waits for running dumps, because each transaction would make them start again.
+    /// Applies set element operations from a worker thread. Waits for running nftables dumps, because each transaction would restart them.
     pub(crate) async fn apply_between_dumps(&mut self, ops: &[Op]) -> Result<(), KernelError> {
         let _no_dumps = read::DUMPS.write().await;
         self.apply_all(ops).await

@@ -8,14 +8,14 @@ use super::rule::{Chain, SetDef, Table};
 use super::rules::{self, fingerprint};
 use super::table_id::TableId;
 
-/// Sets in a transaction are numbered; anonymous sets start here.
+/// The first ID for anonymous sets within an nftables transaction. Named sets have lower IDs.
 const FIRST_ANONYMOUS_SET_ID: u32 = 1000;
 
 /// A table's sets, chains and rules as read from the kernel, without set elements.
 #[derive(Debug, Default)]
 pub(super) struct LoadedRuleset {
     is_dormant: bool,
-    /// Sets by name.
+    /// Each set's flags, key type and data type, by set name.
     sets: BTreeMap<String, SetKind>,
     /// Chains by name, each with its hook and interfaces. The hook is set only for a base chain with the policy accept.
     chains: BTreeMap<String, (Option<BaseHook>, BTreeSet<String>)>,
@@ -46,12 +46,12 @@ impl LoadedRuleset {
         self.chains.keys()
     }
 
-    /// Whether the table sees no packets.
+    /// Whether the table has the `dormant` flag, and so sees no packets.
     pub(super) fn is_dormant(&self) -> bool {
         self.is_dormant
     }
 
-    /// Whether the set exists as desired.
+    /// Whether the kernel has the set, with the desired flags and types.
     pub(super) fn has_set(&self, set: &SetDef) -> bool {
         self.sets.get(set.name).is_some_and(|(flags, key, data)| {
             *flags == set_flags(set)

@@ -19,7 +19,8 @@ const MAX_SET_DUMP_TRIES: u32 = 8;
 /// The initial backoff before a set dump is retried. The backoff doubles with each attempt.
 const FIRST_RESIZE_WAIT: Duration = Duration::from_millis(10);
 
-/// Any transaction interrupts a dump. So long dumps hold this lock for reading, and a thread with many transactions takes it for writing.
+/// Any nftables transaction interrupts a dump. So long dumps hold this lock for reading, and a thread with many
+/// transactions takes it for writing.
 pub(super) static DUMPS: RwLock<()> = RwLock::const_new(());
 
 /// Generation of the namespace's ruleset. Every transaction changes it, no matter whose.

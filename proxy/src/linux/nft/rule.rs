@@ -17,7 +17,7 @@ mod statement;
 pub(crate) use statement::{FORWARD_HOP_4, FORWARD_HOP_6, NEXT_HOP, ct};
 pub use statement::{HASH_SEED, IPV4_TTL, Selector, Slot, Statement};
 
-/// Type of one part of a (concatenated) key.
+/// Type of one part of a (concatenated) nftables set key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Field {
     /// `ipv4_addr` or `ipv6_addr`.
@@ -45,9 +45,9 @@ pub enum Field {
 /// The value type of a map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Data {
-    /// A verdict.
+    /// An nftables verdict, as in a `vmap`.
     Verdict,
-    /// A mark.
+    /// A packet mark.
     Mark,
     /// A `classid`.
     Class,
@@ -64,7 +64,7 @@ pub enum Data {
 /// A named set or map of the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetDef {
-    /// Name.
+    /// The set's name in nftables.
     pub name: &'static str,
     /// Types of the key's parts.
     pub key: &'static [Field],
@@ -84,7 +84,7 @@ impl SetDef {
     /// The kernel's size limit for a dynamic set that declares none. Such a set starts with a small hash table.
     pub(crate) const DEFAULT_SIZE: u32 = 65_535;
 
-    /// The family of a map of next hops, whose values are addresses without a port. As a [`Value`], each has the port 0.
+    /// The IP family, if this map's values are next-hop IPs without a port. As a [`Value`], each next hop has port 0.
     pub(crate) fn next_hops(&self) -> Option<Family> {
         match self.data {
             Some(Data::Endpoint(family)) if !self.key.contains(&Field::Port) => Some(family),
@@ -111,22 +111,22 @@ impl SetDef {
     }
 }
 
-/// One part of an element's key.
+/// One part of a set element's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
     /// One address.
     Addr(IpAddr),
     /// A range of addresses, inclusive (interval sets only).
     Range(IpAddr, IpAddr),
-    /// A protocol.
+    /// A transport protocol.
     Proto(Protocol),
-    /// A port.
+    /// A TCP, UDP or SCTP port.
     Port(u16),
     /// The interface of this name.
     Interface(InterfaceName),
     /// All interfaces with this name prefix (interval sets only).
     Interfaces(InterfaceName),
-    /// A mark, a `classid`, a slot, a bucket or the index of an interface.
+    /// A mark, a `classid`, an endpoint index, a hash bucket or the index of an interface.
     Number(u32),
     /// A MAC address.
     Mac([u8; 6]),
@@ -158,7 +158,7 @@ pub enum Value {
     Verdict(Verdict),
     /// A mark or a `classid`.
     Mark(u32),
-    /// An address and a port.
+    /// An endpoint's IP and port, or a next-hop IP with port 0.
     Endpoint(IpAddr, u16),
     /// A MAC address.
     Mac([u8; 6]),
@@ -168,7 +168,7 @@ pub enum Value {
 
 /// The key of an element: its parts, in the order of [`SetDef::key`].
 ///
-/// There are several elements for each address and each virtual server, so their keys need no allocation.
+/// There are several elements for each address and each virtual server, so the common keys are stored without a heap allocation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ElementKey(Parts);
 
@@ -258,11 +258,11 @@ impl FromIterator<Key> for ElementKey {
 pub struct Element {
     /// The element's key.
     pub key: ElementKey,
-    /// Value, for maps.
+    /// The value of a map element. `None` in a set.
     pub value: Option<Value>,
 }
 
-/// A verdict.
+/// An nftables verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
     /// Ends the base chain; the packet continues.
@@ -280,7 +280,7 @@ pub enum Verdict {
 /// A rule: statements from left to right.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Statements.
+    /// The rule's matches and actions, in evaluation order.
     pub statements: Vec<Statement>,
     /// Comment for people who list the rules.
     pub comment: &'static str,
@@ -289,11 +289,11 @@ pub struct Rule {
 /// Where a base chain hooks in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hook {
-    /// The hook.
+    /// The netfilter hook.
     pub point: HookPoint,
-    /// Priority.
+    /// The hook priority. Chains with lower values run first.
     pub priority: i32,
-    /// Whether it is a `nat` chain; otherwise `filter`.
+    /// Whether the chain's type is `nat` rather than `filter`.
     pub nat: bool,
 }
 
@@ -314,14 +314,14 @@ pub enum HookPoint {
     Ingress,
 }
 
-/// A chain.
+/// An nftables chain and its rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// Name.
+    /// The chain's name in nftables.
     pub name: &'static str,
     /// The hook of a base chain (policy accept); `None` for other chains.
     pub hook: Option<Hook>,
-    /// The interfaces, if the hook is [`HookPoint::Ingress`].
+    /// The interfaces to which the chain attaches, if the hook is [`HookPoint::Ingress`].
     pub devices: BTreeSet<String>,
     /// Rules in order.
     pub rules: Vec<Rule>,
@@ -330,11 +330,11 @@ pub struct Chain {
 /// The definition of an nftables table: its sets, chains and rules, without set elements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    /// Name.
+    /// The table's name in nftables.
     pub name: &'static str,
-    /// Sets and maps.
+    /// The table's named sets and maps.
     pub sets: Vec<SetDef>,
-    /// Chains.
+    /// The table's base and regular chains.
     pub chains: Vec<Chain>,
 }
 

@@ -1,5 +1,5 @@
-//! Rules as netlink messages. Each carries a fingerprint of its source, so that after a restart the proxy recognises rules that
-//! are already right.
+//! Encodes nftables rules as netlink messages. Each carries a fingerprint of its definition, so that after a restart the proxy recognises
+//! rules that are already right.
 
 use ferrolb_api::hash::fnv1a;
 use netlink_packet_core::{Emitable, NLM_F_APPEND, NLM_F_CREATE};

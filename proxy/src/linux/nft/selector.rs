@@ -27,7 +27,7 @@ const IPV4_CHECKSUM_OFFSET: u32 = 10;
 
 /// The kind of expression that loads a selector.
 enum Source {
-    /// A header, and the offset in it.
+    /// A packet header (`NFT_PAYLOAD_*_HEADER`), and a byte offset in that header.
     Payload(u32, u32),
     Fragment(u32),
     Meta(MetaKey),
@@ -37,7 +37,7 @@ enum Source {
     Hash(&'static [Selector], u32),
 }
 
-/// The source of a selector, and its length in bytes.
+/// The kind of expression that loads a selector, and the selector's length in bytes.
 fn source(selector: Selector) -> (Source, u32) {
     use Source::{Conntrack, Meta, Original, Payload};
     match selector {

@@ -1,4 +1,4 @@
-//! Addresses messages to a table, and to its chains, rules, sets and elements.
+//! Builds the netlink messages that refer to an nftables table, or to its chains, rules, sets and elements.
 
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute,

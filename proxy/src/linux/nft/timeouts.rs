@@ -27,8 +27,8 @@ pub(crate) const TIMEOUTS: [(u32, &str); 16] = [
 ];
 const LONGEST: (u32, &str) = (86_400, "remember_24h");
 
-/// The chain's name for each supported timeout. Long timeouts have larger steps, so that no user can make a table grow beyond 500 of these
-/// chains.
+/// The chain's name for each supported session affinity timeout. Long timeouts have larger steps, so that no user can make a table grow
+/// beyond 500 of these chains.
 static NAMES: LazyLock<BTreeMap<u32, String>> = LazyLock::new(|| {
     let all = (5..300)
         .chain((300..3600).step_by(60))
@@ -47,7 +47,7 @@ pub fn remember(seconds: u32) -> &'static str {
         .map_or(LONGEST.1, |(_, name)| name)
 }
 
-/// Builds the timeout chain `name`. `None` if the table has it already, or if `name` is no timeout chain.
+/// Builds the session affinity timeout chain `name`. `None` if the table has it already, or if `name` is no timeout chain.
 pub(crate) fn missing_chain(table: &Table, name: &str) -> Option<Chain> {
     let seconds = name
         .strip_prefix("remember_")?

@@ -1,4 +1,4 @@
-//! Encodes the `typeof` declaration of slot and TTL maps in `nft`'s user data.
+//! Encodes the `typeof` declaration of endpoint (DNAT) and TTL maps in `nft`'s user data.
 //!
 //! Their key type has no name or length, so without `typeof`, `nft` can neither list the elements nor reload its own output. The numbers
 //! used here are stable, because `nft` reads them from rulesets that its other versions wrote.

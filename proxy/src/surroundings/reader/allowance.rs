@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-/// The maximum number of hosts probed in one reading.
+/// The maximum number of hosts probed by ARP or NDP in one reading of the neighbour table.
 const MAX_PROBED_HOSTS: usize = 256;
 /// How long the kernel tries to resolve a neighbour (`mcast_solicit` times `retrans_time_ms`).
 const RESOLUTION_TIME: Duration = Duration::from_secs(3);

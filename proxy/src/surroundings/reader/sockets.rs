@@ -58,7 +58,7 @@ fn read_proc(protocol: Protocol, listeners: &mut Listeners) -> io::Result<()> {
         Protocol::Sctp => return Ok(()),
     };
     let open = |suffix| File::open(format!("/proc/thread-self/net/{name}{suffix}"));
-    // The second file is missing without IPv6.
+    // `tcp6` or `udp6` is missing without IPv6.
     for file in [open("")?].into_iter().chain(open("6")) {
         for line in BufReader::new(file).lines().skip(1) {
             match listener(&line?, listening) {

@@ -63,7 +63,7 @@ pub enum Selector {
 /// The TTL of IPv4. Writing it corrects the checksum of the header.
 pub const IPV4_TTL: Selector = Selector::Network(8, 1);
 
-/// The neighbour to which a packet goes. Writing an address to it sends that neighbour a copy (`dup to`).
+/// A pseudo-selector for the next hop. Writing an IP to this selector sends that neighbour a copy of the packet (`dup to`).
 pub(crate) const NEXT_HOP: Selector = Selector::Link(0, 0);
 
 /// The next hop in a `netdev` table. Writing an IPv4 address to it forwards the packet (`fwd ip to ... device iif`).
@@ -71,7 +71,7 @@ pub(crate) const FORWARD_HOP_4: Selector = Selector::Link(4, 0);
 /// [`FORWARD_HOP_4`] for IPv6.
 pub(crate) const FORWARD_HOP_6: Selector = Selector::Link(6, 0);
 
-/// The seed of every `jhash`. It is the same on all nodes, so that they map a client to the same slot.
+/// The seed of every `jhash`. It is the same on all nodes, so that they map a client to the same endpoint index.
 pub const HASH_SEED: u32 = 1;
 
 /// The bits of [`Selector::CtState`] and [`Selector::CtStatus`], from `nf_conntrack_common.h`.
@@ -94,7 +94,7 @@ pub enum Slot {
     ByAddress(u32),
     /// `jhash ip saddr . th sport mod N`.
     ByAddressAndPort(u32),
-    /// `meta priority`.
+    /// The endpoint index is read from `meta priority`.
     Priority,
 }
 
@@ -142,8 +142,8 @@ pub enum Statement {
     Assign(Selector, Selector),
     /// `selector set key map @map`. The rule ends here if the map lacks the key.
     FromMap(Selector, &'static [Selector], &'static str),
-    /// `update @set { key timeout SECONDS }`, for a map with a value. An element that exists keeps its value. The rule ends here if the
-    /// set is full.
+    /// `update @set { key timeout SECONDS }`, with a value if the set is a map. An element that exists keeps its value.
+    /// The rule ends here if the set is full.
     Update(&'static [Selector], &'static str, u32, Option<Selector>),
     /// `delete @set { key }`. For a map the kernel wants a value, and ignores it.
     Delete(&'static [Selector], &'static str, Option<Selector>),
@@ -152,7 +152,7 @@ pub enum Statement {
     /// `update @set { key counter }`. The rule ends here if the set is full.
     CountBy(&'static [Selector], &'static str),
 
-    /// A verdict.
+    /// A verdict, such as `accept`, `drop` or `goto`.
     Verdict(Verdict),
     /// `key vmap @map`.
     VerdictMap(&'static [Selector], &'static str),
@@ -160,9 +160,9 @@ pub enum Statement {
     RejectTcpReset,
     /// `reject with icmpx port-unreachable`.
     Reject,
-    /// `masquerade to :FIRST-LAST fully-random`. `nft` reads it only after a match of the protocol, [`Statement::L4Proto`].
+    /// `masquerade to :FIRST-LAST fully-random`. `nft` parses this statement only after a match of the protocol, [`Statement::L4Proto`].
     Masquerade(u16, u16),
-    /// `dnat to ip daddr . meta l4proto . th dport . SLOT map @map`. The rule ends here if the slot is empty.
+    /// `dnat to ip daddr . meta l4proto . th dport . SLOT map @map`. The rule ends here if the map has no such key.
     Dnat(Family, Slot, &'static str),
     /// `dnat ip to ip daddr`: pins a flow's NAT binding without changing its destination.
     DnatToSelf(Family),
@@ -185,7 +185,7 @@ impl Statement {
     }
 }
 
-// Earlier variants, for programs that still build rules with them. ferrolb uses nothing below.
+// Deprecated selectors and statements, for programs that still build rules with them. ferrolb uses nothing below.
 
 #[doc(hidden)]
 #[allow(non_snake_case)]
