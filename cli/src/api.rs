@@ -27,7 +27,7 @@ pub(crate) fn failed(connection: &Connection, error: &kube::Error, right: &str) 
     }
 }
 
-/// If [`connect`] found no cluster, adds to its error what to do `instead` without one.
+/// If [`connect`] found no cluster, appends the standalone-mode advice `instead` to the error.
 pub(crate) fn without_cluster(error: Error, instead: &str) -> Error {
     match error {
         Error::Failed(why) => Error::Failed(format!("{why}. Without a cluster, {instead}")),
@@ -35,7 +35,7 @@ pub(crate) fn without_cluster(error: Error, instead: &str) -> Error {
     }
 }
 
-/// Connects, and checks that the server answers. Without a file, the kubeconfig is found as kubectl finds it.
+/// Connects, and checks that the API server answers. Without `kubeconfig`, the file is found as kubectl finds it.
 pub(crate) async fn connect(
     kubeconfig: Option<PathBuf>,
     context: Option<String>,

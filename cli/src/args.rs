@@ -148,7 +148,7 @@ impl ClusterArgs {
         self.lb_class.clone().filter(|class| !class.is_empty())
     }
 
-    /// The access to the API server. The KubeProxyConfiguration may name a kubeconfig.
+    /// The API server connection settings. `proxy_kubeconfig` is the kubeconfig named in the KubeProxyConfiguration.
     pub(crate) fn access(&self, proxy_kubeconfig: Option<PathBuf>) -> Access {
         let set = |text: &Option<String>| text.clone().filter(|t| !t.is_empty());
         Access {

@@ -116,7 +116,8 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
 }
 
 async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
-    // Without the default socket, `status::node` may fail with a hint at `ferrolb control-plane`. Here that only means that no agent runs.
+    // Without the default socket, `status::node` may fail with a hint at `ferrolb control-plane`. For `ferrolb check`, a missing socket
+    // only means that no agent runs.
     let path = args.target.socket.clone();
     let asked = match path.symlink_metadata() {
         Err(source) if args.target.has_usual_socket() => Err(Error::NoNode { path, source }),
@@ -129,7 +130,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     let proxy = args.proxy.or_else(running).or(unknown);
     let proxy = proxy.unwrap_or(Proxy::Ipvs);
     let (mut steps, choice) = host(proxy).await;
-    // A running proxy counts the packets that the firewall really drops, so the warning is not needed.
+    // A running proxy counts the packets that the firewall really drops, so the default-deny warning is not needed.
     steps.retain(|step| {
         step.title != FIREWALL || running().is_none_or(|running| running == Proxy::None)
     });
@@ -151,7 +152,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     steps
 }
 
-/// Chooses a datapath as the agent does, and makes a dry run of its preparation. Returns no choice if a step is a fault.
+/// Chooses a datapath as the agent does, and dry-runs its setup. Returns the check steps, and the datapath unless a step is a fault.
 pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) {
     let ours = proxy.mode().is_ours();
     let mut steps = vec![rights(ours)];
@@ -205,7 +206,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) 
     (steps, choice)
 }
 
-/// The step for the result of a kernel query. A missing capability is no fault here, because another step reports it.
+/// The check step for the result of a kernel query. A missing capability is not a fault here, because another step reports it.
 fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
@@ -235,7 +236,7 @@ fn rights(ours: bool) -> CheckStep {
     step(title, Mark::Fault, (!lacks.is_empty()).then_some(says))
 }
 
-/// Checks that an agent's ports are free, or used by the agent. `agent`: the mark of the first step about a running agent.
+/// Checks that an agent's ports are free, or used by the agent. `agent`: the result of checking the local agent, if there is one.
 fn ports(ours: bool, agent: Option<Mark>) -> CheckStep {
     let title = "the ports of a node are free";
     if agent.is_some_and(|mark| mark != Mark::Unknown) {

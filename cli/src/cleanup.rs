@@ -94,7 +94,7 @@ async fn present(config: &LinuxConfig) -> Inventory {
     Ok(all)
 }
 
-/// Removes the kernel state that kube-proxy does not adopt. Returns a line about what stays, or the errors.
+/// Removes the kernel state that kube-proxy does not adopt. Returns a message about the IPVS state that stays, or the errors.
 async fn leave(config: LinuxConfig) -> Result<String, String> {
     let stay = "kube-ipvs0 and its virtual servers stay for kube-proxy in ipvs mode";
     match leave_to_kube_proxy(config).await {
@@ -123,7 +123,7 @@ async fn remove(config: &LinuxConfig) -> Result<String, String> {
     }
 }
 
-/// A line for each kind of object of which the cleanup has removed some. Pure.
+/// One output line for each kind of kernel object that the cleanup removed. Pure.
 fn report(before: Inventory, after: Inventory) -> Result<String, Error> {
     let mut text = String::new();
     for ((done, before), (_, after)) in before?.into_iter().zip(after?) {

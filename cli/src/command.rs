@@ -1,4 +1,4 @@
-//! The command line of `ferrolb`: its commands.
+//! The subcommands of `ferrolb`.
 
 use clap::{Parser, Subcommand};
 
@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
     name = "ferrolb",
     version,
     propagate_version = true,
-    // A chart or a unit has options of its own, and appends those of the user.
+    // The Helm chart and the systemd unit append the user's options to their own, so the last value must win.
     args_override_self = true,
     max_term_width = 80
 )]

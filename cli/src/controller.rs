@@ -1,4 +1,4 @@
-//! `ferrolb controller`: connects the cluster's API as a source, the controller's main loop and its writer.
+//! `ferrolb controller`: connects the Kubernetes API watches, the IP allocation loop and the Service status writer.
 
 mod page;
 mod pools;
@@ -38,7 +38,7 @@ use crate::ui::site::Site;
 
 /// The file in which a pod finds its own namespace.
 const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
-/// The namespace of the roles record, for a controller outside a pod.
+/// The namespace of the `ferrolb-roles` ConfigMap, for a controller outside a pod.
 const DEFAULT_NAMESPACE: &str = "ferrolb-system";
 
 const EXAMPLES: &str = "\
@@ -255,7 +255,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                     slot(),
                 ));
             }
-            // The list is read only now, so it shows everything that the previous controller wrote.
+            // List the objects only after becoming leader, to see everything that the previous controller wrote.
             let source = ClusterSource::new(client, &watched);
             let (mut settings, class) = (settings.clone(), settings.class.as_deref());
             let recall = async {
@@ -308,14 +308,14 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
     }
 }
 
-/// Reports a problem from the end of the grace period until the future is dropped.
+/// Reports a slow controller startup as a problem, from the end of `STARTUP_GRACE` until the future is dropped.
 async fn report_slow_start(problems: ProblemSlot) -> std::convert::Infallible {
     tokio::time::sleep(STARTUP_GRACE).await;
     problems.set_waiting("the status of the pools: see the controller's log");
     std::future::pending().await
 }
 
-/// Runs `serve` whenever the controller is not on standby, and cancels it when the duty changes.
+/// Runs `serve` whenever the controller is not on standby, and cancels it when the controller's `Duty` changes.
 async fn on_duty(
     standby: Option<&mut Standby>,
     serve: impl AsyncFn(Duty),

@@ -26,7 +26,7 @@ use crate::status;
 
 /// How often to poll the progress of a drain.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a node may take to notice the command.
+/// How long an agent may take to notice a drain or undrain.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of VIPs or Services listed in a message.
 const MAX_NAMED_ITEMS: usize = 5;
@@ -130,7 +130,7 @@ impl DrainArgs {
     }
 }
 
-/// Drains a node, and waits until it announces nothing.
+/// Drains a node, and waits until it announces no VIPs.
 pub(crate) fn drain(args: &DrainArgs) -> Result<(), Error> {
     change(&args.choice, Some(args))
 }
@@ -161,7 +161,7 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
         .as_deref()
         .unwrap_or(Path::new(DEFAULT_SOCKET));
     if let Err(error) = status::node(socket) {
-        // A running agent holds the lock. If that agent cannot be queried, it may still be announcing VIPs.
+        // A running agent holds the state directory's lock. If that agent cannot be queried, it may still be announcing VIPs.
         if StateLock::take(state).is_err() {
             return Err(Error::Failed(format!(
                 "{error}. The node on this machine {} drained, but it is not known what it still announces",

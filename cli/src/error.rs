@@ -12,10 +12,10 @@ pub(crate) enum Error {
     /// The arguments contradict each other or are incomplete.
     #[error("{0}")]
     Usage(String),
-    /// A node cannot start, or failed.
+    /// The agent cannot start, or failed.
     #[error(transparent)]
     Node(#[from] ferrolb_node::Error),
-    /// The node's socket does not answer.
+    /// The agent's status socket does not answer.
     #[error(
         "no node answers on {path}: {source}; is `ferrolb node` running with this --socket, and are you root or in its group? (For a whole cluster, use --kubeconfig)",
         path = path.display()
@@ -24,7 +24,7 @@ pub(crate) enum Error {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// A node accepts connections on its socket and does not answer.
+    /// The agent accepts connections on its status socket but does not answer.
     #[error(
         "the node on {path} is running, but it did not answer: it is very busy, or stopping; run the command again, and look at the node's log if \
          this lasts",
@@ -37,7 +37,7 @@ pub(crate) enum Error {
     /// `status --exit-code` found an unhealthy status.
     #[error("there are problems: the status shows them")]
     NotWell,
-    /// `check` found something missing.
+    /// `ferrolb check` found a fault.
     #[error("the check failed: the list says why, and what to do")]
     Lacking,
     /// `explain` found a fault.
@@ -46,7 +46,7 @@ pub(crate) enum Error {
     /// `explain` does not know the Service.
     #[error("{0}")]
     NoService(String),
-    /// A part of a daemon failed permanently.
+    /// A component of a daemon failed permanently.
     #[error("{0}")]
     Failed(String),
 }

@@ -94,7 +94,7 @@ pub(crate) struct ExplainArgs {
     output: Output,
 }
 
-/// Prints the steps. A fault is an error, so that scripts notice it.
+/// Prints the diagnostic steps for a Service. A fault is an error, so that scripts notice it.
 pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     let service = args.service.clone().unwrap_or_default();
     let wanted = if service.contains('/') || service.parse::<IpAddr>().is_ok() {
@@ -239,7 +239,7 @@ fn find<'a>(
     })
 }
 
-/// Why a Service cannot be explained: it does not exist, or is in a part of the input that cannot be read.
+/// Why a Service cannot be explained: it does not exist, or is in unreadable input.
 fn absent(service: &str, names: &[String], problems: &[Problem]) -> String {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let asked = quoted(service);

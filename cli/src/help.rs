@@ -2,9 +2,9 @@
 
 use clap::{Arg, Command};
 
-/// The options of `node` that a first start needs. Its `-h` shows no others.
+/// The essential options of `ferrolb node`, the only ones that `ferrolb node -h` shows.
 const FIRST_OF_NODE: &str = "manifests kubeconfig state node-name node-ip member key-file proxy";
-/// The options of other commands that few people need. No `-h` shows them.
+/// Rarely needed options, which `-h` hides.
 const RARE: &str = "agents-service client-port pool-namespace key-secret lease-duration log-levels timer-scale no-probes";
 
 /// Shortens the `-h` of a command and of all its subcommands.

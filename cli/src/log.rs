@@ -57,7 +57,7 @@ pub(crate) fn init(args: &LogArgs) -> Log {
     log
 }
 
-/// Prints an error on standard error, and does not wait for ever for a reader.
+/// Prints an error on standard error, waiting at most `FLUSH_TIMEOUT` if the pipe is blocked.
 pub(crate) fn complain(text: String) {
     let (done, printed) = channel();
     std::thread::spawn(move || {
@@ -80,7 +80,7 @@ impl Drop for Log {
     fn drop(&mut self) {
         let (done, written) = channel();
         let to = self.0.clone();
-        // The queue may be full, and its reader slow or gone.
+        // Send from another thread, because the log queue may be full and its reader stalled.
         std::thread::spawn(move || to.send(Entry::End(done)));
         let _ = written.recv_timeout(FLUSH_TIMEOUT);
     }

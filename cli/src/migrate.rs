@@ -174,7 +174,8 @@ pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
     })
 }
 
-/// Whether ferrolb's proxy serves this node. An agent that does not answer on the default socket is assumed to have ended its first pass.
+/// Whether ferrolb's proxy serves this node. An agent that does not answer on the default socket is assumed to have finished its first
+/// sync.
 async fn is_served_by_ferrolb() -> bool {
     let agent = status::node(DEFAULT_SOCKET.as_ref());
     !agent.is_ok_and(|agent| agent.is_proxy_starting)

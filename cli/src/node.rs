@@ -11,7 +11,7 @@ use tracing::warn;
 use crate::args::NodeArgs;
 use crate::error::Error;
 
-/// Runs a node until SIGTERM or SIGINT.
+/// Runs the agent until SIGTERM or SIGINT.
 pub(crate) fn main(args: &NodeArgs) -> Result<(), Error> {
     let _log = crate::log::init(&args.log);
     let flags = args.proxy_flags.replaced();

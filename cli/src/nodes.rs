@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::api;
 use crate::error::Error;
 
-/// Adds to an error of [`api::connect`] how these commands work without a cluster.
+/// Appends advice on running the command in standalone mode (`--state`) to an error from [`api::connect`].
 pub(crate) fn by_state(error: Error) -> Error {
     let instead = "run this on the node and name only its folder: --state /var/lib/ferrolb";
     api::without_cluster(error, instead)

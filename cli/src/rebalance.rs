@@ -24,7 +24,7 @@ use crate::{api, nodes, status};
 
 /// How often to check the progress of a rebalance.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// If nothing moves for this long, nothing more can: the elected member looks for another move every ten seconds.
+/// If no VIP moves for this long, the rebalance is over: the elected leader looks for another move every ten seconds.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) const EXAMPLES: &str = "\
@@ -160,7 +160,7 @@ fn run(
     ended
 }
 
-/// Waits until nothing can move any more, and shows how much is left.
+/// Waits until no more VIPs can move, and prints the progress.
 fn wait(
     args: &RebalanceArgs,
     mut plan: Plan,
@@ -220,7 +220,7 @@ impl Plan {
     }
 
     fn table(&self) -> String {
-        // In a cluster, the names come from Leases, which others may write too.
+        // In a cluster, the node names come from Leases, which other clients may write, so sanitise them.
         let nodes = self.nodes.iter();
         let nodes: Vec<_> = nodes
             .map(|(n, now, then)| (harmless(n), now, then))

@@ -32,7 +32,7 @@ enum Selector {
     Source,
     /// The administrator can give replies this firewall mark.
     Mark(u32),
-    /// Only by the client IP, because the marks may belong to another proxy.
+    /// Replies can be matched only by client IP, because the firewall marks may belong to another proxy.
     Destination,
 }
 
@@ -46,7 +46,7 @@ struct Lookup {
     selector: Selector,
     /// The route of the reply.
     route: Option<Route>,
-    /// The route to the client for packets that the selector does not match.
+    /// The route to the client for packets that the policy routing rule does not match.
     plain_route: Option<Route>,
 }
 
@@ -54,7 +54,7 @@ struct Lookup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplyPath {
     pub(crate) mark: Mark,
-    /// Where replies go, and what follows from that.
+    /// A message that names the replies' route and its consequence.
     pub(crate) finding: String,
     /// Commands that route replies out of the ingress interface. `None` if there is no fix to suggest.
     pub(crate) cure: Option<String>,
@@ -108,7 +108,7 @@ pub(crate) fn of(
 }
 
 fn selector_without_marks(address: IpAddr) -> io::Result<Selector> {
-    // A proxy that does not make the address local translates the source after the last lookup.
+    // A proxy that does not make the VIP local rewrites the reply's source IP after the last route lookup.
     let reroute = std::fs::read_to_string("/proc/sys/net/ipv4/vs/snat_reroute");
     let is_by_source = route::get(address, None)?.is_some_and(|route| route.is_local)
         && reroute.map_or(true, |value| value.trim() != "0");
@@ -217,7 +217,7 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
     let exit = host.get(route.interface);
     let name = exit.map_or("another interface", |link| &link.name);
     if exit.is_some_and(is_same_lan) {
-        // The rule that sets the mark may be in any table of the administrator, so it is not looked for.
+        // The rule that sets the firewall mark may be in any of the administrator's nftables tables, so it is not verified.
         return match lookup.selector {
             Selector::Mark(mark) if needs_mark => well(
                 Mark::Unknown,

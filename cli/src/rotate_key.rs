@@ -1,4 +1,4 @@
-//! `ferrolb rotate-key`: gives the nodes a new key, without a restart.
+//! `ferrolb rotate-key`: replaces the agents' shared key without a restart.
 
 use std::path::PathBuf;
 
@@ -46,7 +46,7 @@ pub(crate) struct RotateKeyArgs {
     key_secret: String,
 }
 
-/// Writes a random key to the Secret.
+/// Writes a new random shared key to the agents' Secret.
 pub(crate) fn rotate(args: &RotateKeyArgs) -> Result<(), Error> {
     let key: [u8; 32] = random().map_err(Error::failed)?;
     let runtime = api::runtime()?;

@@ -44,7 +44,8 @@ pub(crate) fn are_well(steps: &[CheckStep]) -> bool {
 const REMEDIES: &str = "add apply ask change check correct extend give if install keep load make name open put raise remove request \
                         reserve restart run see set start stop use write";
 
-/// One line for each step. A title states the good outcome, so a failed step shows the fault instead, with the remedy below it.
+/// Renders one line for each diagnostic step. A title states the good outcome, so a failed step shows the fault instead, with the remedy
+/// below it.
 pub(crate) fn lines(steps: &[CheckStep]) -> String {
     let line = |step: &CheckStep| {
         let (title, says) = (step.title, harmless(&step.says));

@@ -159,7 +159,7 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
     Ok(survey)
 }
 
-/// Adds the roles record of the installation in `namespace` to a survey.
+/// Adds the `ferrolb-roles` ConfigMap of the installation in `namespace` to a survey.
 pub(crate) async fn read_record(
     connection: &Connection,
     namespace: &str,

@@ -36,9 +36,9 @@ pub(crate) struct UiArgs {
     pub(crate) port: u16,
 }
 
-/// Serves the page until the process ends.
+/// Serves the web UI until the process ends.
 pub(crate) fn main(args: &UiArgs) -> Result<(), Error> {
-    // A page that could only show an error is not worth opening.
+    // Fail now if the status cannot be read, because the web UI could only show an error.
     json(&args.target)?;
     let site = Site::new()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));

@@ -101,7 +101,7 @@ fn count(n: usize, what: &str) -> String {
 
 fn report(batch: Batch, mut notes: Vec<Problem>) -> Report {
     let mut problems = batch.problems.unwrap_or_default();
-    // Without any pool, the pools are somewhere else, and nothing is known about them.
+    // If the input has no pool, assume that the pools are defined elsewhere.
     let is_pool = |change: &Change| match change {
         Change::Upsert(object) => matches!(object.kind(), Kind::IpAddressPool | Kind::LegacyConfig),
         Change::Remove(..) => false,
@@ -155,7 +155,8 @@ fn report(batch: Batch, mut notes: Vec<Problem>) -> Report {
 /// Placeholders for the cluster's ranges of ClusterIPs. The allocator gives a Service no external address before it has a ClusterIP.
 const SERVICE_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/108"];
 
-/// Runs the allocator and returns its refusals, except those that are already `known` or that depend on facts only a cluster has.
+/// Runs the allocator and returns the Service requests that it refuses, except those that are already `known` or that depend on facts only
+/// a cluster has.
 fn refusals(changes: &[Change], known: &[Problem]) -> Vec<Problem> {
     let mut state = State::new(Settings {
         service_cidrs: SERVICE_CIDRS.iter().flat_map(|net| net.parse()).collect(),

@@ -7,5 +7,5 @@ use std::net::IpAddr;
 /// The file in the state directory that stores the agent list.
 pub(crate) const FILE: &str = "agents.json";
 
-/// Nodes that have or had an agent, with the agent's last address.
+/// Nodes that have or had an agent, with the agent's last known IP.
 pub(crate) type Agents = BTreeMap<String, IpAddr>;

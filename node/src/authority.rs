@@ -25,18 +25,18 @@ use crate::store::StoreError;
 /// The changes and messages to deliver after a call to an `Authority`.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Changes for the speaker. It gets them immediately, because members must find each other before they can agree.
+    /// Object changes for the speaker, delivered immediately, because members must find each other before they can agree on IP assignments.
     pub speaker: Vec<Change>,
-    /// Changes for the proxy. `None` until an assignment table is in effect; the first list is complete, and may be empty.
+    /// Object changes for the proxy. `None` until an assignment table is in effect; the first list is complete, and may be empty.
     pub proxy: Option<Vec<Change>>,
-    /// Messages for other members.
+    /// Encoded agreement messages, each with its destination member.
     pub send: Vec<(Name, Vec<u8>)>,
 }
 
 /// A Service with its assigned IPs and the allocation result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allocation {
-    /// The Service with its agreed addresses.
+    /// The Service with its assigned IPs.
     pub service: Arc<Service>,
     /// The pool that the Service's VIPs come from.
     pub pool: Option<SmolStr>,
@@ -51,10 +51,10 @@ pub use crate::compat::Standing;
 
 /// Turns a source's objects into changes for the speaker and the proxy, with each Service's assigned IPs filled in.
 pub trait Authority {
-    /// Applies a batch of changes from the source.
+    /// Applies a batch of object changes from the API server or the manifest directory.
     fn source(&mut self, batch: Batch, now: Instant) -> Effects;
 
-    /// Records the member list, which takes effect with the next batch.
+    /// Records the member list, which takes effect with the next batch of object changes.
     fn members(&mut self, _members: &Members) {}
 
     /// Applies the speaker's VIP status changes.
@@ -83,7 +83,7 @@ pub trait Authority {
         Effects::default()
     }
 
-    /// Whether a request to other members is unanswered. The node ticks faster meanwhile, to repeat it in time.
+    /// Whether a request to other members is unanswered. The main loop ticks faster meanwhile, to retransmit the request in time.
     #[doc(hidden)]
     fn is_waiting(&self) -> bool {
         false
@@ -97,8 +97,8 @@ pub trait Authority {
         None
     }
 
-    /// A Service with its addresses and the reason for them; `None` if there is no such Service. Call [`Authority::touched`] first:
-    /// after the first batch, that works out the reasons.
+    /// A Service with its assigned IPs and the allocation result; `None` if there is no such Service. Call [`Authority::touched`] first:
+    /// after the first batch, that call runs the allocator.
     fn allocation(&self, service: &ObjectKey) -> Option<Allocation>;
 
     /// The name of [`Authority::allocation`] in earlier versions.

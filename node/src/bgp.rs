@@ -21,7 +21,7 @@ use crate::{remembered, thread};
 
 /// How long a draining node marks its routes for graceful shutdown before it withdraws them.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// The file in the state directory that stores the longer hold times that routers require.
+/// The file in the state directory that stores the longer BGP hold times that routers require.
 const HOLD_TIMES_FILE: &str = "hold-times.json";
 
 /// The agent's ends of the BGP status channels.

@@ -1,4 +1,4 @@
-//! Released items that ferrolb itself does not use. Other modules only re-export them at their released paths.
+//! Public API items from earlier releases that ferrolb itself does not use. Other modules only re-export them at their released paths.
 
 pub(crate) mod config;
 pub(crate) mod control_plane;

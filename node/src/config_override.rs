@@ -9,12 +9,12 @@ use ferrolb_source::proxy_config::is_about_another_mode;
 
 use crate::config::ProxyMode;
 
-/// A source wrapper that replaces the KubeProxyConfiguration.
+/// Wraps an object source (API server or manifests), and replaces its KubeProxyConfiguration.
 pub(crate) struct ConfigOverride<Src> {
     source: Src,
     /// Whether to drop the source's own KubeProxyConfiguration.
     replaces: bool,
-    /// The replacement configuration, until it is delivered with the first batch.
+    /// The replacement KubeProxyConfiguration, until it is delivered with the first batch of objects.
     given: Option<ProxyConfig>,
     /// The problems in the replacement configuration, which are appended to the source's problems.
     problems: Vec<Problem>,
@@ -50,19 +50,19 @@ impl<Src> ConfigOverride<Src> {
         &mut self.source
     }
 
-    /// Sets the replacement configuration. Call this before the first batch.
+    /// Sets the replacement KubeProxyConfiguration. Call this before the first batch of objects.
     pub(crate) fn replace(&mut self, (config, problems): ParsedConfig) {
         self.replaces = true;
         self.given = Some(config);
         self.problems = problems;
     }
 
-    /// Adds a configuration problem. Call this before the first batch.
+    /// Adds a KubeProxyConfiguration problem. Call this before the first batch of objects.
     pub(crate) fn report(&mut self, problem: Problem) {
         self.problems.push(problem);
     }
 
-    /// Adds the replacement configuration and its problems to a batch from the source.
+    /// Adds the replacement KubeProxyConfiguration and its problems to a batch of objects from the source.
     pub(crate) fn complete(&mut self, mut batch: Batch) -> Batch {
         if self.replaces {
             batch.changes.retain(|c| match c {

@@ -1,4 +1,5 @@
-//! Starts hand-back on a thread of its own, where neither a long pass of the proxy nor a long list of Services delays it.
+//! Starts hand-back (forwarding connections to a VIP's previous owner) on a thread of its own, where neither a long proxy sync nor a long
+//! list of Services delays it.
 
 use ferrolb_api::hand_back::{SpeakerEnds, channels};
 use ferrolb_api::internal::PeerFeed;
@@ -11,7 +12,7 @@ use crate::coexist::launch::Launch;
 use crate::error::Error;
 use crate::thread;
 
-/// The agent's handle on hand-back, which is off until it is started.
+/// The agent's handle on hand-back, which forwards TCP connections to a VIP's previous owner. Off until started.
 #[derive(Debug, Default)]
 pub(crate) struct HandBackPart {
     status: watch::Sender<Status>,
@@ -19,7 +20,7 @@ pub(crate) struct HandBackPart {
 }
 
 impl HandBackPart {
-    /// Starts the thread, and returns the channels for the speaker. The thread ends with the speaker.
+    /// Starts the connection hand-back thread, and returns the channels for the speaker. The thread ends with the speaker.
     pub(crate) fn start(
         &self,
         me: &str,
@@ -43,7 +44,8 @@ impl HandBackPart {
         Ok(speaker)
     }
 
-    /// The latest status. This also requests a new count of the connections, which a later call returns.
+    /// The latest hand-back status. This also requests a new count of the connections to this node's former VIPs, which a later call
+    /// returns.
     pub(crate) fn status(&self) -> Status {
         self.asked.ask();
         self.status.borrow().clone()

@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tracing::debug;
 
-/// The connection limit of a port that has its own [`Connections`].
+/// The connection limit of an HTTP port that does not share its [`Connections`].
 const MAX_CONNECTIONS: usize = 256;
 /// The listen backlog of each port.
 const BACKLOG: u32 = 1024;
@@ -77,7 +77,7 @@ pub fn page(kind: &'static str, body: impl Into<Bytes>) -> Reply {
 const OPENMETRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 
-/// Builds the `/metrics` response for a registry.
+/// Builds the `/metrics` response for a Prometheus registry.
 pub fn metrics(registry: &Registry) -> Reply {
     let mut body = String::new();
     match prometheus_client::encoding::text::encode(&mut body, registry) {
@@ -174,7 +174,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => {
             let socket = TcpSocket::new_v6()?;
-            // The default depends on the sysctl `bindv6only`.
+            // Accept IPv4 explicitly, because the default depends on the sysctl `bindv6only`.
             setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
             socket
         }

@@ -20,7 +20,7 @@ use crate::membership::Membership;
 pub(crate) struct Identity {
     me: String,
     addresses: Vec<IpAddr>,
-    /// The configured candidates for `addresses`.
+    /// The node IPs from flags and the Node object, from which `addresses` is chosen.
     named: DeclaredAddresses,
     uid: Option<String>,
     membership: Membership,
@@ -62,12 +62,12 @@ impl Identity {
         &self.membership
     }
 
-    /// See [`Membership::remember`].
+    /// Restores the agents known before a restart. See [`Membership::remember`].
     pub(crate) fn remember(&mut self, agents: BTreeMap<String, IpAddr>) {
         self.membership.remember(agents);
     }
 
-    /// See [`Membership::retire`].
+    /// Forgets the nodes that no longer run an agent, and returns true if there were any. See [`Membership::retire`].
     pub(crate) fn retire(&mut self, now: Instant) -> bool {
         self.membership.retire(now)
     }
@@ -119,7 +119,7 @@ pub(crate) fn name(args: &AgentConfig, config: Option<&ProxyConfig>, host: &str)
     given.unwrap_or_else(|| host.to_ascii_lowercase())
 }
 
-/// Determines this node's name, IPs and initial membership. `first` is the source's first batch.
+/// Determines this node's name, IPs and initial membership. `first` is the initial list of objects.
 pub(crate) fn identify(
     args: &AgentConfig,
     config: Option<&ProxyConfig>,

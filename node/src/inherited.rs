@@ -25,10 +25,10 @@ type ConfigMapText = Result<Option<String>, String>;
 
 pub(crate) struct Inherited<Src> {
     source: ConfigOverride<Src>,
-    /// The result of reading the ConfigMap. `None` once the settings are delivered, or if none are inherited.
+    /// The result of reading kube-proxy's ConfigMap. `None` once the settings are delivered, or if none are inherited.
     answer: Option<watch::Receiver<ConfigMapText>>,
     flags: Option<Value>,
-    /// The source's first batch, held back until the ConfigMap has been read.
+    /// The initial list of objects, held back until kube-proxy's ConfigMap has been read.
     first: Option<Batch>,
 }
 

@@ -26,19 +26,19 @@ const YIELD_TO_HOST_DELAY: Duration = Duration::from_secs(30);
 /// The LAN IPs that are in use by something other than a Service, with their owners.
 #[derive(Debug, Default)]
 pub(crate) struct LanOwners {
-    /// The conflicts that the speaker detected. Only [`MAX_REPORTED_ADDRESSES`] addresses are remembered: a host that answers for every
+    /// The IP conflicts that the speaker detected. Only [`MAX_REPORTED_ADDRESSES`] addresses are remembered: a host that answers for every
     /// address must not send Services through a whole pool.
     observations: BTreeMap<IpAddr, Observation>,
     /// The IPs that are unavailable according to the node's interfaces and routes.
     reserved: Arc<Reserved>,
-    /// Whether this node has settled and is in contact with more than half of the members, itself included. Otherwise it may mistake a
-    /// member for a host.
+    /// Whether this node has learnt each VIP's owner and is in contact with more than half of the members, itself included. Otherwise it
+    /// may mistake a member for a conflicting LAN host.
     has_majority: bool,
-    /// The conflicts that were confirmed when this node was last in contact with a majority.
+    /// The IP conflicts that were confirmed when this node was last in contact with a majority.
     confirmed: lease::ReportedOwners,
-    /// The last result of `news`.
+    /// The unavailable IPs that `news` last returned.
     report: lease::ReportedOwners,
-    /// The last result of [`LanOwners::hosts`].
+    /// The VIPs in use by LAN hosts, as [`LanOwners::hosts`] last returned them.
     hosts: BTreeSet<IpAddr>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct LanOwners {
 struct Observation {
     owner: Owner,
     first: Instant,
-    /// When the IP stopped being probed. `None` while the speaker still detects the owner.
+    /// When the IP stopped being probed. `None` while the speaker still detects the conflict.
     last: Option<Instant>,
 }
 
@@ -55,7 +55,7 @@ impl LanOwners {
     pub(crate) fn hear(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
         for (ip, address) in changes {
             match address.as_ref().map(|a| (a.owned(), a.owner.is_some())) {
-                // The allocator knows all other owners itself.
+                // Record only these kinds of conflicting IP owner. The allocator already knows all other kinds.
                 Some((
                     Some(
                         owner @ (Owner::Host(_)
@@ -92,7 +92,7 @@ impl LanOwners {
         }
     }
 
-    /// Records whether this node has settled and is in contact with a majority of members.
+    /// Records whether this node has learnt each VIP's owner and is in contact with a majority of members.
     pub(crate) fn view(&mut self, view: &View, me: &str) {
         let others = view.live.iter().filter(|name| ***name != *me).count();
         self.has_majority = view.placer.is_some() && 2 * (others + 1) > view.known;

@@ -67,7 +67,7 @@ pub mod internal {
     pub use crate::control_plane::config::ControlPlaneConfig;
     pub use crate::control_plane::run::run_control_plane;
 
-    /// The status model.
+    /// The types and functions behind `ferrolb status`.
     pub mod status {
         pub use crate::publish::lease_report::{attribute, read_report};
         pub use crate::report::absence::{ALONE_WITH_CAUSE, NO_AGENT_POD, NODE_NOT_READY};

@@ -60,7 +60,8 @@ pub(crate) fn bind_datapath() -> std::io::Result<UnixListener> {
     UnixListener::from_std(listener)
 }
 
-/// The process that holds the datapath's lock. Only root and our own user count, because anybody can bind the name. Internal.
+/// The process that holds the datapath's lock. Only root and our own user count, because anybody can bind the lock's abstract socket name.
+/// Internal.
 #[doc(hidden)]
 pub async fn datapath_holder() -> Option<UCred> {
     let holder = UnixStream::connect(format!("\0{DATAPATH_SOCKET}")).await;
@@ -68,12 +69,12 @@ pub async fn datapath_holder() -> Option<UCred> {
     holder.filter(|holder| [0, nix::unistd::geteuid().as_raw()].contains(&holder.uid()))
 }
 
-/// Keeps other processes from changing the datapath for as long as the runtime lives. Two would remove each other's rules.
+/// Keeps other processes from changing the datapath for as long as the tokio runtime lives. Two agents would remove each other's rules.
 pub async fn lock_datapath() -> Result<(), Error> {
     if let Ok(listener) = bind_datapath() {
         tokio::spawn(async move {
             loop {
-                // Connections that nobody accepts would fill the queue, and hide who holds the lock.
+                // Connections that nobody accepts would fill the lock socket's listen backlog, and hide who holds the lock.
                 let _ = listener.accept().await;
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }

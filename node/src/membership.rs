@@ -34,7 +34,7 @@ const AGENT_ABSENCE_TIMEOUT: Duration = Duration::from_secs(3600);
 pub struct KnownNode {
     /// The IP on which the node's agent listens, if known.
     pub address: Option<IpAddr>,
-    /// An agent runs there or is meant to run there, so the node is a member.
+    /// An agent runs or is meant to run on the node, so the node is a member.
     pub agent: bool,
 }
 
@@ -67,13 +67,13 @@ struct Followed {
     nodes: BTreeMap<String, Vec<IpAddr>>,
     /// The node names and agent IPs in each EndpointSlice.
     slices: BTreeMap<ObjectKey, Vec<(String, IpAddr)>>,
-    /// Nodes that have or had an agent, with the agent's last address.
+    /// Nodes that have or had an agent, with the agent's last known IP.
     agents: BTreeMap<String, IpAddr>,
-    /// Whether the EndpointSlices have listed this node, which shows that they describe these agents.
+    /// Whether the agents' EndpointSlices have listed this node, which shows that they describe these agents.
     trusted: bool,
     /// Known agents that are missing from the EndpointSlices, and since when.
     absent: BTreeMap<String, Instant>,
-    /// Whether `absent` must be recomputed.
+    /// Whether an object has changed, so that the `absent` agents must be recomputed.
     moved: bool,
 }
 
@@ -205,7 +205,7 @@ impl Followed {
     fn node(&mut self, node: &Node) {
         let ips = node.internal_ips.clone();
         if self.nodes.insert(node.name.clone(), ips).is_none() {
-            // The node's slice may have arrived before the Node object, or stayed when the Node object was deleted.
+            // The EndpointSlice with the node's agent may have arrived before the Node object, or stayed when the Node object was deleted.
             let mut named = self.slices.values().flatten();
             let agent = named.rfind(|(name, _)| *name == node.name);
             self.agents.extend(agent.cloned());
@@ -214,7 +214,7 @@ impl Followed {
 
     fn slice(&mut self, slice: &EndpointSlice, me: &str) {
         if self.service.as_ref() != Some(&slice.service) {
-            // The slice may have belonged to the Service before its label changed.
+            // The EndpointSlice may have belonged to the agents' Service before its label changed.
             self.slices.remove(&slice.key);
             return;
         }
@@ -247,7 +247,7 @@ impl Followed {
     }
 }
 
-/// The address on which a node with these InternalIPs listens.
+/// The InternalIP on which a node's agent listens: the first of `family`, or else the first.
 fn listening(ips: &[IpAddr], family: Family) -> Option<IpAddr> {
     let preferred = ips.iter().find(|ip| Family::of(**ip) == family);
     preferred.or(ips.first()).copied()

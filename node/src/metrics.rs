@@ -55,7 +55,7 @@ pub(crate) struct MetricSources<'a> {
     pub(crate) requests: Option<&'a Requests>,
 }
 
-/// Creates a registry with the build info and the speaker's metrics.
+/// Creates a Prometheus registry with the build info and the speaker's metrics.
 pub(crate) fn registry(mode: &'static str, speaker: watch::Receiver<Snapshot>) -> Registry {
     let mut registry = Registry::default();
     // Not OpenMetrics' type `info`: tools that read the classic format would refuse the whole page.
@@ -202,7 +202,7 @@ struct Speaker(watch::Receiver<Snapshot>);
 
 impl Collector for Speaker {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        // The speaker has to wait while its snapshot is borrowed.
+        // Clone the snapshot, because the speaker blocks while it is borrowed.
         let snapshot = self.0.borrow().clone();
         let counters = snapshot.counters;
         for (name, help, count) in [

@@ -44,12 +44,12 @@ use crate::report::pools;
 /// The `Authority` that reads IP assignments from the API server.
 pub struct Observed {
     state: State,
-    /// The assignments from Service statuses, plus predictions for the Services that have no VIP yet.
+    /// The IP assignments from Service statuses, plus the controller's predicted assignments for the Services that have no VIP yet.
     allocator: Allocator,
-    /// Services whose allocation may have changed.
+    /// Services whose IP allocation may have changed.
     touched: BTreeSet<ObjectKey>,
     problems: Vec<Problem>,
-    /// The first batch has arrived.
+    /// Whether the initial list of objects has arrived.
     began: bool,
     strays: StrayAddresses,
     foreign: ForeignStatuses,
@@ -65,7 +65,7 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// Creates an authority with no objects.
+    /// Creates an empty view of a cluster's IP assignments.
     pub fn new(settings: Settings) -> Self {
         Self {
             state: State::new(settings),
@@ -103,7 +103,7 @@ impl Observed {
         self
     }
 
-    /// Whether a pool lends the address of a node or an API server to Services.
+    /// Whether `ip` is a node or API server IP that a pool offers as a load-balancer IP.
     #[doc(hidden)]
     pub fn is_lent(&self, ip: IpAddr) -> bool {
         self.state.is_lent(ip)
@@ -150,7 +150,7 @@ impl Observed {
         }
     }
 
-    /// Applies `changes`, and updates the predictions for affected Services that have no VIP.
+    /// Applies `changes`, and updates the predicted IP assignments for affected Services that have no VIP.
     fn follow(&mut self, changes: &[Change]) {
         let dirty = self.take_in(changes);
         self.decide(&dirty);
@@ -161,7 +161,7 @@ impl Observed {
         self.touched.extend(changed);
     }
 
-    /// Applies `changes`, and adopts the VIPs in Service statuses. Returns the Services to decide again.
+    /// Applies `changes`, and adopts the VIPs in Service statuses. Returns the Services that the allocator must evaluate again.
     fn take_in(&mut self, changes: &[Change]) -> Dirty {
         let services = |change: &Change| match change {
             Change::Upsert(Object::Service(service)) => Some(service.key.clone()),
@@ -180,7 +180,7 @@ impl Observed {
         let mut dirty = self.state.take_dirty();
         for (key, gave) in before {
             let given = self.given(&key);
-            // Keep the prediction until the Service's status has a VIP.
+            // Keep the predicted IP assignment until the Service's status has a VIP.
             if given.is_some() || gave {
                 for other in self.allocator.observe(&key, given) {
                     if self.given(&other).is_none() && self.state.services().contains_key(&other) {
@@ -198,7 +198,7 @@ impl Observed {
         dirty
     }
 
-    /// The assignment in a Service's status, if our controller is responsible for the Service.
+    /// The IP assignment in a Service's status, if our controller is responsible for the Service.
     fn given(&self, key: &ObjectKey) -> Option<Assignment> {
         let service = self.state.services().get(key)?;
         shown(service, self.state.settings().class.as_deref())
@@ -275,7 +275,8 @@ impl Authority for Observed {
             None
         };
         let dirty = self.take_in(&batch.changes);
-        // The first pass covers all Services and only yields explanations. Defer it to `touched`, so that it does not delay traffic.
+        // The first allocator run covers all Services and only yields explanations. Defer it to `touched`, so that it does not delay
+        // traffic.
         if earlier.is_some() {
             self.decide(&dirty);
         }

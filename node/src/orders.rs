@@ -82,7 +82,7 @@ pub(crate) fn watch(
             }
             pause = POLL_INTERVAL;
             let folder = state.clone();
-            // Keep the previous requests if the directory cannot be read.
+            // Keep the previous drain and rebalance requests if the state directory cannot be read.
             let Ok(Ok(mut now)) = tokio::task::spawn_blocking(move || read(&folder)).await else {
                 continue;
             };

@@ -22,7 +22,7 @@ use crate::config::{AgentConfig, ProxyMode};
 
 /// The interval and timeout of the other proxy's health checks.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The health check interval for a proxy that has never responded, used after twice this time.
+/// The health check interval for a proxy that has never responded, used once it has been silent for two such intervals.
 const ABSENT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many consecutive 503 responses mark the other proxy as unhealthy. One is enough if it has never been healthy.
 const FAILURE_THRESHOLD: u32 = 3;
@@ -32,10 +32,11 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const ENDPOINT_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a Service's health check port is polled while waiting for a new endpoint.
 const ENDPOINT_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The maximum number of VIPs checked concurrently, and also of queued checks.
+/// The maximum number of VIPs whose health check node ports are polled concurrently, and also of queued checks.
 const MAX_CONCURRENT_CHECKS: usize = 64;
 
-/// The timeout of the health check that decides the agent's role. With a shorter one, the role of a busy node flaps.
+/// The timeout of the other proxy's health check that decides the agent's `--coexist` role. With a shorter timeout, the role of a busy node
+/// flaps.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of bytes read from a health check response.
 const MAX_ANSWER_BYTES: usize = 4096;
@@ -53,9 +54,9 @@ pub(crate) enum Health {
 /// Decides from successive health checks whether the other proxy is healthy. Pure.
 #[derive(Debug, Default)]
 struct HealthHistory {
-    /// Whether the proxy has ever responded with 200 or 503.
+    /// Whether the other proxy's `/healthz` has ever responded with 200 or 503.
     known: bool,
-    /// Whether the proxy has ever responded with 200.
+    /// Whether the other proxy's `/healthz` has ever responded with 200.
     has_served: bool,
     refusals: u32,
     silent_since: Option<Instant>,
@@ -206,7 +207,8 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     Health::Serving
 }
 
-/// Whether a ClusterIP accepts connections. After a failure, more are tried, because the proxy may have chosen an endpoint that is down.
+/// Whether a ClusterIP accepts connections. After a failure, more connections are tried, because the proxy may have chosen an endpoint that
+/// is down.
 pub(crate) async fn serves(at: SocketAddr) -> bool {
     accepts(at).await || join_all([at; 16].map(accepts)).await.contains(&true)
 }

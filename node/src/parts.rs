@@ -51,7 +51,7 @@ const MAX_QUEUED_BATCHES: usize = 64;
 /// The agent's handle to the running proxy.
 pub(crate) struct ProxyPart {
     pub(crate) changes: Outbox,
-    /// The IPs of this node and of the members. Each update also signals that the interface addresses may have changed.
+    /// The IPs of this node and of the other agents. Each update also signals that the interface addresses may have changed.
     pub(crate) nodes: watch::Sender<Nodes>,
     /// Incremental updates to each Service's proxy status.
     pub(crate) services: delta::Receiver<ObjectKey, Arc<Proxied>>,
@@ -168,7 +168,8 @@ pub(crate) async fn start(
             (Some(part), Some(programmed))
         }
         None => {
-            // With `--coexist`, the agent removes its rules itself. An announce-only agent may have no permission to read them.
+            // With `--coexist`, the agent removes its leftover proxy rules itself. An announce-only agent may have no permission to read
+            // them.
             if launch.role.is_none()
                 && let Ok(Some(leftover)) = ferrolb_proxy::internal::leftover_table().await
             {
@@ -250,7 +251,8 @@ pub(crate) async fn start(
     };
     let (ask_for_flows, flow_checks) = mpsc::channel(1);
     let (tell_surplus, has_surplus) = watch::channel(false);
-    // In a takeover all agents start at once, as after a power cut, but MetalLB still announces each address where it is.
+    // Do not rebalance VIPs in a takeover from MetalLB. All agents start at once, as after a power cut, but MetalLB still announces each
+    // VIP from its current node.
     if launch.inheritance.is_none() {
         wiring.spreader = Some(Spreader::new(ask_for_flows, tell_surplus));
     }

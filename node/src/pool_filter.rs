@@ -8,7 +8,7 @@ use ferrolb_api::object::{Kind, Object};
 
 type Objects = BTreeMap<(Kind, ObjectKey), Object>;
 
-/// Filters the pool changes for one consumer, and tracks which pools it has received.
+/// Filters the pool changes for one consumer (the proxy or the speaker), and tracks which pools it has received.
 #[derive(Debug, Default)]
 pub(crate) struct PoolFilter {
     all: Objects,
@@ -33,7 +33,7 @@ impl PoolFilter {
             return changes;
         }
         let mut wanted = self.all.clone();
-        // A ConfigMap without pools may still have peers.
+        // MetalLB's legacy ConfigMap without pools may still have BGP peers.
         let is_neutral = |object: &Object| matches!(object, Object::LegacyConfig(config) if config.pools.is_empty());
         wanted.retain(|(kind, _), object| {
             in_force.is_none_or(|counts| counts == *kind) || is_neutral(object)

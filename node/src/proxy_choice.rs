@@ -36,8 +36,8 @@ impl ProxyChoice {
         Self::on_host(args.proxy, &args.state, &args.net_sysctls).await
     }
 
-    /// Like [`Self::of`], but `auto` keeps the node's datapath, and otherwise chooses IPVS only where it would serve. Changes nothing.
-    /// Internal.
+    /// Like [`Self::of`], but `auto` keeps the node's current datapath, and otherwise chooses IPVS only where it would work. Changes
+    /// nothing. Internal.
     #[doc(hidden)]
     pub async fn on_host(mode: ProxyMode, state: &Path, net: &Path) -> Result<Self, KernelError> {
         if mode != ProxyMode::Auto {
@@ -73,7 +73,7 @@ impl ProxyChoice {
     fn because(datapath: Kind, cause: &str) -> Self {
         let mut choice = Self::named(Some(datapath));
         let reason = format!("--proxy auto chose {}, because {cause}", choice.name());
-        // The public field is `'static`, and an agent chooses only when it starts.
+        // Leak the string, because `reason` is `'static`. An agent chooses its datapath only at startup.
         choice.reason = Some(reason.leak());
         choice
     }

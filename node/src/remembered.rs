@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tracing::warn;
 
-/// The size limit of a hint file, ample for the names of all nodes.
+/// The size limit of a JSON file of remembered values, ample for the names of all nodes.
 const MAX_FILE_BYTES: u64 = 8 << 20;
 
-/// Reads the value that the previous agent has stored. A file that cannot be read counts as none.
+/// Reads the value that the previous agent has stored. Returns the default if `file` is missing or unreadable.
 pub(crate) fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
     let text = state_file::read(file, MAX_FILE_BYTES);
     let text = text.ok().flatten().unwrap_or_default();

@@ -25,7 +25,7 @@ impl StatusResponder {
         self.waiting.push(request);
     }
 
-    /// Whether a request is waiting and no answer is being written.
+    /// Whether a `ferrolb status` request is waiting and no response is being serialised.
     pub(crate) fn is_due(&self) -> bool {
         self.writing.is_none() && !self.waiting.is_empty()
     }
@@ -36,7 +36,7 @@ impl StatusResponder {
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
             for request in requests {
-                // The client may have disconnected.
+                // The `ferrolb status` client may have disconnected.
                 let _ = request.send(Arc::clone(&text));
             }
         }));

@@ -1,4 +1,5 @@
-//! The agent's main loop. It routes events between the source, the authority and the parts, and decides nothing.
+//! The agent's main loop. It routes events between the object source, the IP assignment authority, the proxy and the speaker, and decides
+//! nothing.
 
 mod dispatch;
 mod listeners;
@@ -42,7 +43,7 @@ use crate::tasks::Tasks;
 
 /// The main loop's tick interval while a status report or a reply from another member is pending.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// The main loop's tick interval while idle. Matches the shortest idle timer, the agreement's status interval.
+/// The main loop's tick interval while idle. Matches the shortest idle timer, the standalone Paxos status interval.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long shutdown waits for the agent's components, so that a hung kernel call or disk cannot block it.
@@ -50,7 +51,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The running components that startup hands to the main loop.
 pub(crate) struct Started<A> {
-    /// The source's batches; see [`feed`].
+    /// Batches of object changes from the API server or the manifests; see [`feed`].
     pub(crate) source: mpsc::Receiver<Batch>,
     pub(crate) authority: A,
     pub(crate) identity: Identity,
@@ -78,9 +79,9 @@ struct Node<A> {
     proxy_feed: ProxyFeed,
     listeners: Listeners,
     status: StatusCollector,
-    /// Stores the nodes with an agent in the state directory.
+    /// Stores the list of nodes with an agent in the state directory.
     agents: watch::Sender<Agents>,
-    /// The speaker's view of the members and the LAN, as last passed to the authority.
+    /// The speaker's view of the members and the LAN, as last passed to the IP assignment authority.
     seen: Option<(View, Arc<Reserved>)>,
 }
 
@@ -187,20 +188,20 @@ impl<A: Authority> Node<A> {
         }
     }
 
-    /// Passes an input to the authority, and delivers the effects.
+    /// Passes an input to the IP assignment authority, and delivers the resulting changes and messages.
     fn step(&mut self, input: impl FnOnce(&mut A, Instant) -> Effects) {
         let effects = input(&mut self.authority, Instant::now());
         let pools = self.authority.pool_kind();
         self.dispatcher.send(effects, pools, &mut self.parts);
     }
 
-    /// Applies the source's first batch, from which the identity was built.
+    /// Applies the initial list of objects, from which this node's name and IPs were determined.
     fn apply_first(&mut self, batch: Batch) {
         let members = self.identity.membership().members();
         self.authority.members(&members);
         self.listeners.apply(&batch, self.identity.me());
         self.update_members(&[]);
-        // The proxy gets the batch before the status does, because traffic is waiting.
+        // The proxy gets the objects before the status cache does, because traffic is waiting.
         let (changes, problems) = (batch.changes.clone(), batch.problems.clone());
         self.step(|authority, now| authority.source(batch, now));
         self.status.apply(&changes, problems.as_deref());
@@ -226,7 +227,8 @@ impl<A: Authority> Node<A> {
         if self.status.tick(&self.parts, now) {
             let speaker = self.parts.speaker.snapshot.borrow().clone();
             let has_started = *self.parts.speaker.has_started.borrow();
-            // Read the VIPs after the snapshot. Otherwise a node that has just settled could publish that it announces nothing.
+            // Read the VIPs after the speaker's snapshot. Otherwise a node that has just learnt the VIP owners could publish that it
+            // announces nothing.
             self.update_vips();
             self.status
                 .publish(&speaker, has_started, &self.parts, &mut self.authority, now);
@@ -243,14 +245,14 @@ impl<A: Authority> Node<A> {
         self.step(A::tick);
     }
 
-    /// Distributes the speaker's view of the members and the LAN.
+    /// Passes the speaker's view of the members and the LAN to the proxy and the IP assignment authority.
     fn update_view(&mut self) {
         self.status.touch();
-        // The speaker blocks while its snapshot is borrowed.
+        // Clone the snapshot, because the speaker blocks while it is borrowed.
         let snapshot = self.parts.speaker.snapshot.borrow_and_update().clone();
         self.proxy_feed.set(|nodes| &mut nodes.lans, &snapshot.lans);
         let seen = (view(&snapshot), snapshot.reserved);
-        // Most snapshots differ only in their counters.
+        // Most speaker snapshots differ only in their counters.
         if self.seen.as_ref() != Some(&seen) {
             let (view, reserved) = self.seen.insert(seen).clone();
             self.proxy_feed.set_view(&view, self.identity.me());
@@ -259,7 +261,7 @@ impl<A: Authority> Node<A> {
         }
     }
 
-    /// Distributes the speaker's changes to VIPs.
+    /// Passes the speaker's VIP status changes to the proxy, the IP assignment authority and the status cache.
     fn update_vips(&mut self) {
         let changes = self.parts.speaker.addresses.take();
         self.proxy_feed.update_vips(&changes, Instant::now());
@@ -340,7 +342,7 @@ impl<A: Authority> Node<A> {
     }
 }
 
-/// The members, as the agreement sees them.
+/// Converts the speaker's snapshot to the membership view of the IP assignment agreement.
 fn view(snapshot: &SpeakerSnapshot) -> View {
     let live = snapshot
         .members

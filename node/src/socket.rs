@@ -18,9 +18,9 @@ use tracing::{debug, warn};
 use crate::config::STATUS_TIMEOUT;
 use crate::error::Error;
 
-/// How many clients are served at once. Others have to wait.
+/// How many `ferrolb status` clients are served at once. Others have to wait.
 const MAX_CLIENTS: usize = 8;
-/// A client that does not read is disconnected after this time.
+/// A `ferrolb status` client that does not read is disconnected after this time.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a status request waits for the proxy to inspect the kernel, so that a busy proxy cannot delay the response further.

@@ -19,7 +19,7 @@ use crate::other_proxy;
 pub(crate) const NOTE: &str = "this node started before others and still has more than its share of the addresses, because a move could end \
                                sessions: `ferrolb rebalance` spreads them evenly";
 
-/// Starts a task that answers each of the speaker's flow checks with the idle VIPs.
+/// Starts a task that answers each of the speaker's queries with the VIPs that have no conntrack flows.
 pub(crate) fn start(
     args: &AgentConfig,
     mut checks: mpsc::Receiver<FlowCheck>,

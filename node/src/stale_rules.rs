@@ -47,7 +47,7 @@ pub(crate) fn api_service() -> Option<SocketAddr> {
     Some(SocketAddr::new(host, port))
 }
 
-/// Polls the other proxy, removes ferrolb's rules once it serves, and reports its absence.
+/// Polls the other proxy, removes ferrolb's rules once that proxy serves, and reports its absence.
 pub(crate) async fn watch(other: OtherProxy, tell: watch::Sender<Option<Problem>>) {
     let (mut last, mut equal, mut has_answered) = (Health::Silent, 0_u32, false);
     let (mut has_own_rules, mut logged) = (true, None);
@@ -170,7 +170,7 @@ pub(crate) async fn log_kube_proxy(mut proxy: watch::Receiver<Snapshot>, removes
     }
 }
 
-/// Removes kube-proxy's rules after the first pass of ferrolb's proxy. The proxy reports any rules that remain.
+/// Removes kube-proxy's rules after the first sync of ferrolb's proxy. The proxy reports any rules that remain.
 pub(crate) async fn remove_those_of_kube_proxy(mut proxy: watch::Receiver<Snapshot>) {
     if proxy.wait_for(|proxy| proxy.passed).await.is_ok()
         && let Ok(mut kube_proxy) = KubeProxy::open()

@@ -46,7 +46,7 @@ use crate::report::model::PoolUsage;
 use crate::report::pools;
 use crate::store::{Store, StoreError};
 
-/// How long a newly elected member keeps the addresses of Services that are not in its own copy of the manifests yet.
+/// How long a newly elected leader keeps the addresses of Services that are not in its own copy of the manifests yet.
 const ABSENT_SERVICE_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the allocator and the agreement protocol on one standalone node.
@@ -60,15 +60,15 @@ pub(crate) struct Standalone<S> {
     keep_until: Option<Instant>,
     /// Objects held back from the proxy until the first assignment table is agreed.
     waiting: Option<BTreeMap<(Kind, ObjectKey), Object>>,
-    /// Services whose allocation may have changed.
+    /// Services whose IP allocation may have changed.
     touched: BTreeSet<ObjectKey>,
-    /// Services that have to be compared with their manifests again.
+    /// Services whose assigned VIPs and node ports must be compared with their manifests again.
     uncompared: BTreeSet<ObjectKey>,
-    /// The result of `can_agree` at the last call of `touched`.
+    /// Whether a majority was alive, and whether a majority could write to disk, at the last call of `touched`.
     could_agree: (bool, bool),
     /// The Services as last delivered to the proxy and the speaker, with their assigned IPs.
     shown: BTreeMap<ObjectKey, Arc<Service>>,
-    /// The source's first batch, which is complete by contract, has arrived.
+    /// Whether the initial list of objects has arrived.
     began: bool,
     log: ProblemLog,
     faults: Faults,
@@ -114,13 +114,13 @@ impl<S: Store> Standalone<S> {
         })
     }
 
-    /// Stretches the timers of the agreement by a factor.
+    /// Scales the Paxos retransmission timers by `factor`.
     pub(crate) fn scaled(mut self, factor: f64) -> Self {
         self.agreement.scale(factor);
         self
     }
 
-    /// Lets the allocator decide for the dirty Services, and logs new problems. Returns whether an assignment or its outcome changed.
+    /// Runs the IP allocator for the dirty Services, and logs new problems. Returns whether an assignment or its outcome changed.
     fn allocate(&mut self) -> bool {
         self.confirm();
         let dirty = self.state.take_dirty();
@@ -130,21 +130,21 @@ impl<S: Store> Standalone<S> {
             .outcomes(changed.iter().map(|key| (key, outcomes.get(key))));
         let any = !changed.is_empty();
         if any || dirty.all {
-            // Messages about unmet requests name pools and other Services, so they may be stale now.
+            // Messages about Services' unmet VIP and node port requests name pools and other Services, so they may be stale now.
             self.uncompared.extend(self.log.unmet().cloned());
         }
         self.touched.extend(changed);
         any
     }
 
-    /// Applies the removals from this node's manifests that a majority of members shares. Returns whether the allocator has work.
+    /// Applies Service and pool deletions once a majority of members' manifests agree. Returns true if the allocator must run again.
     fn confirm(&mut self) -> bool {
         let is_deleted = |key: &ObjectKey| self.comparison.is_deleted(key);
         self.state
             .confirm(is_deleted, self.comparison.are_pools_shared())
     }
 
-    /// Resets the allocator to the agreed table, discarding this node's provisional assignments.
+    /// Resets the allocator to the agreed assignment table, discarding this node's provisional assignments.
     fn follow(&mut self) {
         let next = self.allocator.rebase(&self.agreed.assignments);
         self.state.decide_again(next);
@@ -183,11 +183,11 @@ impl<S: Store> Standalone<S> {
         self.release(changes, effects)
     }
 
-    /// Decides for the dirty Services, and proposes the result if this node allocates.
+    /// Runs the IP allocator for the dirty Services, and proposes the result if this node is the leader.
     fn decide(&mut self, now: Instant, mut changes: Vec<Change>) -> Effects {
         let mut effects = Effects::default();
         self.allocator.advance(now);
-        // Most changes concern no assignment, and the whole table need not be copied and compared for them.
+        // Propose only if the allocator's result changed, to avoid copying and comparing the whole assignment table.
         if self.allocate()
             && let Some(ballot) = self.leading.clone()
         {
@@ -200,7 +200,7 @@ impl<S: Store> Standalone<S> {
         self.release(changes, effects)
     }
 
-    /// Steps the agreement until it has no more actions.
+    /// Passes `event` to the Paxos state machine, and performs the resulting actions until none remain.
     fn run(
         &mut self,
         event: Event,
@@ -252,7 +252,7 @@ impl<S: Store> Standalone<S> {
         }
     }
 
-    /// Turns the result of a write into an event for the agreement.
+    /// Turns the result of a disk write into an event for the Paxos state machine.
     fn ended(&mut self, end: Result<(), StoreError>) -> Event {
         match end {
             Ok(()) => {
@@ -269,7 +269,7 @@ impl<S: Store> Standalone<S> {
     fn agree(&mut self, table: Arc<Table>, changes: &mut Vec<Change>) {
         let before = std::mem::replace(&mut self.agreed, table);
         if self.leading.is_none() {
-            // Followers also run the allocator, starting from the agreed table, so that their status can give reasons.
+            // Followers also run the allocator, starting from the agreed assignment table, so that their status can give reasons.
             self.follow();
             self.allocate();
             self.log.end_delay(&self.state);
@@ -325,7 +325,7 @@ impl<S: Store> Standalone<S> {
         }
     }
 
-    /// Compares the Services that changed with their manifests.
+    /// Records the VIPs and node ports that the changed Services' manifests specify but that were not assigned.
     fn compare(&mut self) {
         for key in std::mem::take(&mut self.uncompared) {
             let shown = self.shown.get(&key);
@@ -337,8 +337,8 @@ impl<S: Store> Standalone<S> {
         }
     }
 
-    /// Releases changes: to the speaker immediately, and to the proxy once an assignment table is agreed. The first release to the proxy
-    /// includes everything that waited.
+    /// Delivers object changes to the speaker immediately, and to the proxy once an assignment table is agreed. The first delivery to the
+    /// proxy includes everything that waited.
     fn release(&mut self, changes: Vec<Change>, mut effects: Effects) -> Effects {
         self.compare();
         effects.speaker.clone_from(&changes);
@@ -480,7 +480,7 @@ impl<S: Store> Authority for Standalone<S> {
         let can_agree = self.can_agree();
         if self.could_agree != can_agree {
             self.could_agree = can_agree;
-            // The Services that wait now do so for a different reason.
+            // A majority was gained or lost, so the Services that wait for IPs now have a different reason.
             self.touched.extend(self.state.services().keys().cloned());
         }
         std::mem::take(&mut self.touched)

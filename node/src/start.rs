@@ -49,7 +49,7 @@ use crate::store::{Background, DirStore};
 use crate::tasks::Tasks;
 use crate::{agents, identity, parts, socket, waiting};
 
-/// How long the tasks of an agent may take to end. Its successor in this process needs their sockets.
+/// How long the tasks of an agent may take to end. After a role change, the restarted agent needs their sockets.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs an agent on a runtime of its own, until one of the signals arrives.
@@ -226,8 +226,8 @@ struct Cluster {
     found: watch::Receiver<ReportedOwners>,
 }
 
-/// The steps that are the same for every source and authority: waits for the first batch, determines which node this is, and
-/// starts the parts.
+/// The startup shared by cluster and standalone mode: waits for the initial list of objects, determines which node this is, and starts the
+/// components.
 async fn start_with<Src: Source + 'static, A: Authority>(
     args: &AgentConfig,
     launch: Launch,

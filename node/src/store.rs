@@ -25,10 +25,11 @@ use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Saved, Table};
 pub const FILE: &str = "assignments.json";
 const CORRUPT_COPY: &str = "assignments.json.corrupt";
 const FORMAT_VERSION: u32 = 1;
-/// The size limit of the state file. Two tables, with their field names, are less than eight times as large as one encoded table.
+/// The size limit of the state file. Two assignment tables, with their field names, are less than eight times as large as one encoded
+/// table.
 const MAX_FILE_BYTES: u64 = 8 * MAX_TABLE_BYTES as u64;
 
-/// Why the state could not be saved or loaded.
+/// Why the IP assignment state could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The user has no access to the directory or file.
@@ -120,11 +121,11 @@ impl StoreError {
     }
 }
 
-/// Persistent storage for a member's state.
+/// Persistent storage for a member's Paxos state and IP assignments.
 pub trait Store: Send {
-    /// The last saved state; `None` at the very first start.
+    /// The last saved IP assignment state; `None` at the very first start.
     fn load(&mut self) -> Result<Option<Saved>, StoreError>;
-    /// Starts to save; only one save at a time. [`Store::saved`] and [`Store::try_saved`] report its end.
+    /// Starts writing `saved` to disk; only one save at a time. [`Store::saved`] and [`Store::try_saved`] report the result.
     fn save(&mut self, saved: Arc<Saved>);
     /// The result of the current save, if it has finished: without an error, the state is on disk.
     fn try_saved(&mut self) -> Option<Result<(), StoreError>>;
@@ -137,11 +138,11 @@ pub trait Store: Send {
 /// A store in memory, for tests and for a node that keeps no state.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
-    /// The last saved state.
+    /// The last saved IP assignment state.
     pub saved: Option<Saved>,
     /// If set, saving fails with this error.
     pub broken: Option<io::ErrorKind>,
-    /// Writes never finish.
+    /// If set, writes never finish.
     pub hangs: bool,
     end: Option<Result<(), StoreError>>,
 }
@@ -186,7 +187,8 @@ pub struct DirStore {
     dir: PathBuf,
 }
 
-/// The serialised form of the state file. `agreed` is omitted if it equals `held`, which is the usual case.
+/// The serialised form of the state file. The `agreed` assignment table is omitted if it equals the accepted one (`held`), which is the
+/// usual case.
 #[derive(Serialize)]
 struct FileRef<'a> {
     format: u32,
@@ -255,14 +257,14 @@ impl DirStore {
 
     fn corrupt(&self, path: PathBuf, bytes: &[u8], why: String) -> StoreError {
         let copy = self.dir.join(CORRUPT_COPY);
-        // The original remains in any case, so nothing is lost if the copy fails.
+        // The corrupt state file remains in any case, so nothing is lost if the copy fails.
         let _ = state_file::create_anew(&copy).and_then(|mut file| file.write_all(bytes));
         StoreError::Corrupt { path, copy, why }
     }
 }
 
 impl DirStore {
-    /// The last saved state; `None` at the very first start.
+    /// The last saved IP assignment state; `None` at the very first start.
     pub fn load(&self) -> Result<Option<Saved>, StoreError> {
         let path = self.dir.join(FILE);
         let Some(bytes) = self.read(&path)? else {
@@ -294,7 +296,7 @@ impl DirStore {
         }
     }
 
-    /// Saves the state; once it returns without an error, the state is on disk. It blocks for as long as the disk needs.
+    /// Writes the IP assignment state, and blocks until it is on disk.
     pub fn save(&self, saved: &Saved) -> Result<(), StoreError> {
         let text = serde_json::to_vec(&FileRef::new(saved)).map_err(io::Error::from);
         let written = text.and_then(|text| state_file::replace(&self.dir.join(FILE), &text));

@@ -1,4 +1,5 @@
-//! Stores the speaker's peer table in the state directory, so that a restarted agent does not bring back the endpoints of a failed node.
+//! Stores the speaker's view of which nodes are reachable in the state directory, so that a restarted agent does not bring back the
+//! endpoints of a failed node.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,12 +11,13 @@ use tracing::{info, warn};
 
 use crate::remembered;
 
-/// One file for each list of [`Verdicts`].
+/// The state files for node reachability, one for each list in [`Verdicts`].
 const FILES: [&str; 3] = ["kernels.json", "pod-networks.json", "unreachable.json"];
-/// The names of the unreachable nodes that are only Suspect. Version 0.2.0 has no such file.
+/// The state file that lists the unreachable nodes that are Suspect but not yet Down. Version 0.2.0 has no such file.
 const SUSPECTS_FILE: &str = "suspects.json";
 
-/// Publishes the previous agent's table on `peers`, and stores every later change. Returns the speaker's end.
+/// Publishes the node reachability saved before the restart on `peers`, and stores every later change. Returns the sender for the speaker's
+/// updates.
 pub(crate) fn restore_and_keep(
     state: &Path,
     peers: &watch::Sender<Peers>,

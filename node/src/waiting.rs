@@ -11,7 +11,7 @@ use crate::proxy_choice::ProxyChoice;
 use crate::report::model::NodeStatus;
 use crate::socket::StatusRequest;
 
-/// Waits for the first batch and answers requests for the status meanwhile. `None` if the source ends first.
+/// Waits for the initial list of objects, and answers requests for the status meanwhile. `None` if the source ends first.
 pub(crate) async fn first<Src: Source>(
     source: &mut Src,
     requests: &mut mpsc::Receiver<StatusRequest>,
@@ -29,7 +29,7 @@ pub(crate) async fn first<Src: Source>(
 pub(crate) fn answer(request: StatusRequest, me: &str, proxy: ProxyChoice, waits_for: Vec<String>) {
     let status = status(me, proxy, waits_for);
     let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
-    // The client may have disconnected.
+    // The `ferrolb status` client may have disconnected.
     let _ = request.send(text);
 }
 

@@ -1,5 +1,6 @@
 //! kube-proxy's own flags for the fields of a KubeProxyConfiguration, so that its command line works unmodified (kubernetes,
-//! `cmd/kube-proxy/app/options.go`). They become such a configuration: whoever reads it follows a field or says why not.
+//! `cmd/kube-proxy/app/options.go`). The flags become a KubeProxyConfiguration, whose parser applies each field or reports it as
+//! unsupported.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -50,7 +51,7 @@ struct Table {
     refused: BTreeMap<String, String>,
 }
 
-/// The embedded table. The tests of the flags fail if it does not parse.
+/// kube-proxy's flags, from the embedded `proxy_flags.yaml`. The flag tests fail if that file does not parse.
 static TABLE: LazyLock<Table> =
     LazyLock::new(|| serde_yaml::from_str(include_str!("proxy_flags.yaml")).unwrap_or_default());
 

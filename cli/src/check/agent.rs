@@ -8,10 +8,10 @@ use crate::error::Error;
 use crate::steps::{CheckStep, Mark, step};
 
 const TITLE: &str = "the agent, its members and its Services are well";
-/// How many findings get a step. The step about the ports says that `ferrolb status` has more.
+/// The maximum number of agent problems that `ferrolb check` lists. `ferrolb status` shows the rest.
 const MAX_FINDINGS: usize = 5;
 
-/// A step for each finding, the faults first. Returns no step if the agent's socket does not exist.
+/// A check step for each of the agent's problems, faults first. Returns no step if the agent's socket does not exist.
 pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
     let mut all = match asked {
         Ok(status) => findings(status),
@@ -33,7 +33,7 @@ pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
     Vec::from_iter(shown.map(|(mark, says)| step(TITLE, mark, Some(says))))
 }
 
-/// Whether the socket exists but nothing listens. An agent that stops normally removes its socket.
+/// Whether the agent's status socket exists but nothing listens. An agent that stops normally removes its socket.
 pub(super) fn has_crashed(asked: &Result<NodeStatus, Error>) -> bool {
     matches!(asked, Err(Error::NoNode { source, .. }) if source.kind() == ErrorKind::ConnectionRefused)
 }

@@ -13,7 +13,7 @@ use ferrolb_speaker::layer2::link::choose::candidates;
 use crate::reply_path::{self, TITLE, subnet};
 use crate::steps::{CheckStep, Mark};
 
-/// An address, and the interfaces on which its requests arrive.
+/// A VIP or node IP, and the interfaces on which its requests arrive.
 type Arrival<'a> = (IpAddr, Vec<&'a Link>);
 
 /// Checks the reply path of the Service IPs in the local agent's status. Without an agent no pool is known, so the

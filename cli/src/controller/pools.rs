@@ -14,11 +14,11 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use tracing::warn;
 
-/// Only objects with this label are changed or deleted.
+/// The label on pools and L2Advertisements created by `--pools`. Only objects with this label are changed or deleted.
 const OWN_LABEL: &str = "ferrolb.io/from-values";
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// The ranges of each pool.
+/// The IP ranges of each pool, by pool name.
 pub(super) type Pools = BTreeMap<String, Vec<String>>;
 
 pub(super) fn parse(text: &str) -> Result<Pools, String> {

@@ -9,7 +9,7 @@ use ferrolb_node::http::{self, Method, StatusCode};
 use prometheus_client::registry::Registry;
 use tracing::warn;
 
-/// The pause between two attempts to open the port.
+/// The pause between two attempts to open the metrics or web UI port.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) const UNREADY: &str = "the Lease of the controllers could not be read yet: see the log";
@@ -35,7 +35,7 @@ pub(super) async fn show(at: SocketAddr, registry: Registry, ready: Option<Arc<A
     std::future::pending().await
 }
 
-/// Opens a port as soon as it is free. `option` and `what` are for the warning until then.
+/// Retries `open` until the port is free. The warning names the flag `option` and the unavailable feature `what`.
 pub(super) async fn bind<T>(open: impl Fn() -> Result<T, String>, option: &str, what: &str) -> T {
     let mut opened = open();
     if let Err(why) = &opened {

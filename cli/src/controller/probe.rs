@@ -24,7 +24,7 @@ fn failed(socket: &Path, error: &std::io::Error) -> Error {
     Error::Failed(format!("--probe-socket {}: {error}", socket.display()))
 }
 
-/// Answers each connection with one byte. `ready` is as for [`super::port::show`].
+/// Answers each probe on `socket` with one byte. `ready` is whether this controller leads or could take over; `None` means always ready.
 pub(super) fn answer(socket: &Path, ready: Option<Arc<AtomicBool>>) -> Result<(), Error> {
     // Remove the socket that an earlier container of this pod has left.
     if socket

@@ -1,5 +1,5 @@
-//! With `--coexist`, the controller assigns no IPs if the roles record says so, or while MetalLB's controller runs. Two controllers could
-//! give one IP to different Services.
+//! With `--coexist`, the controller assigns no IPs if the `ferrolb-roles` ConfigMap says so, or while MetalLB's controller runs. Two
+//! controllers could give one IP to different Services.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ferrolb_node::internal::roles::{Holder, Record};
 use kube::Client;
 use tracing::info;
 
-/// How long MetalLB's process may outlast its pod, which has no grace period and so is deleted before its kubelet has ended it.
+/// How long MetalLB's controller may keep running after its Pod is deleted. The Pod has no grace period, so it disappears first.
 const EXIT_TIME: Duration = Duration::from_secs(5);
 
 /// Which Services the controller assigns IPs to.
@@ -21,7 +21,7 @@ pub(super) enum Duty {
     All,
 }
 
-/// Watches the roles record, and MetalLB's controller for the same class of Services.
+/// Watches the `ferrolb-roles` ConfigMap, and MetalLB's controller for the same class of Services.
 pub(super) struct Standby {
     record: Followed<Record>,
     deployments: Followed<Workload>,
@@ -56,7 +56,7 @@ impl Standby {
         }
     }
 
-    /// Waits until the duty is known and differs from `current`. MetalLB's Deployment is scaled up before its pod exists.
+    /// Waits until the controller's `Duty` is known and differs from `current`. MetalLB's Deployment is scaled up before its pod exists.
     pub(super) async fn next(&mut self, current: Option<Duty>) -> Duty {
         loop {
             if let Some(duty) = self.duty().filter(|duty| Some(*duty) != current) {

@@ -12,10 +12,10 @@ use crate::explain::run_on_node;
 
 /// The timeout for querying an agent through pod exec.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time between two counts with `--wait`.
+/// The time between two connection counts during `ferrolb drain --wait`.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Gets the number of connections from the agent of a node in a cluster.
+/// Queries the agent on `node`, through pod exec, for the number of connections that still pass through the drained node.
 pub(super) async fn in_cluster(
     client: &kube::Client,
     agents: &ObjectKey,
@@ -55,7 +55,7 @@ pub(super) fn warn_of_resets(status: &NodeStatus) -> Result<(), Error> {
     notes.try_for_each(|note| print(format!("Warning: {}.\n", harmless(note)).as_bytes()))
 }
 
-/// Prints the number of connections. With a `deadline`, waits until there are none.
+/// Prints the number of connections that still pass through the drained node. With a `deadline`, waits until there are none.
 pub(super) fn report(
     deadline: Option<Instant>,
     mut count: impl FnMut() -> Result<usize, Error>,

@@ -16,7 +16,7 @@ use super::titles::{ELECTION, IN_KERNEL, QUOTED, SUCCEED, THIS_NODE};
 use crate::error::NO_SERVICE;
 use crate::steps::{CheckStep, Mark};
 
-/// The longest text that is taken from an answer, in characters.
+/// The longest text that is taken from an agent's `ferrolb explain` output, in characters.
 const MAX_TEXT_CHARS: usize = 1000;
 
 /// One node's result for the Service.
@@ -37,7 +37,7 @@ pub(super) struct Answer {
     pub(super) quoted: Vec<CheckStep>,
 }
 
-/// Why a node does not answer.
+/// Why querying a node's agent through pod exec failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AskError {
     /// No agent pod was found behind the agents' headless Service.
@@ -60,7 +60,7 @@ pub(super) enum AskError {
         /// The last line of the agent's log.
         said: String,
     },
-    /// The pod cannot run a command, and it is not ready either.
+    /// The agent's pod cannot run a command, and it is not ready either.
     #[error(
         "the agent is not ready: `kubectl -n {namespace} get pods -o wide` shows its pod, and `kubectl describe` why"
     )]
@@ -79,7 +79,7 @@ pub(super) enum AskError {
     /// `ferrolb explain` in the agent's pod printed no explanation.
     #[error("the agent gave no explanation: see its log")]
     Failed { why: String },
-    /// The answer is not in the format that this version expects.
+    /// The agent's output is not in the format that this version expects.
     #[error(
         "the answer cannot be read: the agent may have another version. Run `ferrolb explain` on the node"
     )]
@@ -207,7 +207,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
     }
 }
 
-/// Quotes the step `title` from one node: the first node with the mark that comes earliest in `order`.
+/// Copies the diagnostic step `title` from one node: the first node whose result comes earliest in `order`.
 pub(super) fn quote(
     answers: &[Answer],
     title: &'static str,

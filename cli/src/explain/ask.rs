@@ -141,7 +141,7 @@ async fn list(
     Ok(by_node(slices))
 }
 
-/// The agent of each node. While a pod is replaced, a node may have two.
+/// The agent pod on each node, by node name. While a pod is replaced, a node may have two.
 fn by_node(slices: Vec<EndpointSlice>) -> BTreeMap<String, Agent> {
     let mut agents: BTreeMap<String, Agent> = BTreeMap::new();
     for endpoint in slices
@@ -158,7 +158,7 @@ fn by_node(slices: Vec<EndpointSlice>) -> BTreeMap<String, Agent> {
         let conditions = endpoint.conditions.unwrap_or_default();
         let agent = Agent {
             pod,
-            // The Service publishes all its pods as ready.
+            // The agents' Service sets `publishNotReadyAddresses`, so only `serving` shows a pod's readiness.
             ready: conditions.serving.unwrap_or(true),
             leaving: conditions.terminating.unwrap_or(false),
         };

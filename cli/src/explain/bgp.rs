@@ -1,4 +1,4 @@
-//! The step about BGP: which peers get a Service's routes from a node, and why the others do not. Pure.
+//! The `ferrolb explain` step about BGP: which peers get a Service's routes from a node, and why the others do not. Pure.
 
 use ferrolb_api::reason::Reason;
 use ferrolb_bgp::status::{PeerStatus, SessionState};

@@ -25,7 +25,7 @@ pub(super) struct Explanation {
     pub(super) nodes: Vec<Answer>,
 }
 
-/// Inserts the election step after the announcement step. Does nothing if there is no announcement step.
+/// Inserts the VIP owner election step after the announcement step. Does nothing if there is no announcement step.
 pub(super) fn add_election(explanation: &mut Explanation, step: CheckStep) {
     if let Some(at) = explanation
         .steps
@@ -55,7 +55,7 @@ pub(super) fn add_sharers<'a>(
     }
 }
 
-/// The steps in their order: no node announces an address that its kernel does not serve.
+/// The stages of serving a Service, in order. A VIP is programmed in the kernel before it is announced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Ours,
@@ -78,7 +78,7 @@ const STAGES: [(Stage, &str); 6] = [
     (Stage::Granted, "it gets everything that it asks for"),
 ];
 
-/// The stage that fails for `reason`. `None`: the reason blocks no stage.
+/// The stage of serving a Service that fails for `reason`. `None`: the reason blocks no stage.
 fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
     use Reason as R;
     Some(match reason {
@@ -169,7 +169,7 @@ pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
     })
 }
 
-/// Explains a Service. `kernel` is the kernel step to show if no earlier step fails.
+/// Explains a Service. `kernel` is the result of the kernel programming check, shown if no earlier step fails.
 pub(super) fn explain(
     service: &ServiceStatus,
     problems: &[Problem],
@@ -183,7 +183,7 @@ pub(super) fn explain(
     });
     let steps = steps.map(|(stage, title)| {
         let (mark, says) = match fault {
-            // The nodes know more about their kernels than the Service's status.
+            // Prefer the agents' own kernel fault, which is more specific than the Service's status message.
             Some(Stage::Programmed) if stage == Stage::Programmed && kernel.mark == Mark::Fault => {
                 (Mark::Fault, kernel.says.clone())
             }
@@ -217,7 +217,8 @@ pub(super) fn explain(
     }
 }
 
-/// Whether a refused request could be missing from the status, which names only the first fault and needs the agents' Leases.
+/// Whether a refused Service request could be missing from the Service's status, which names only the first fault and needs the agents'
+/// Leases.
 fn may_hide_refusal(service: &ServiceStatus, problems: &[Problem]) -> bool {
     let lacks_leases = |problem: &Problem| problem.consequence == Consequence::UnknownAgents;
     service.state == ServiceState::Pending || problems.iter().any(lacks_leases)
@@ -247,7 +248,7 @@ fn contested(service: &ServiceStatus, problems: &[Problem]) -> Option<(Mark, Str
     own.find(of_speaker).map(|_| (Mark::Warning, says))
 }
 
-/// The mark and the details to show for a stage that has not failed.
+/// The result and the details to show for a diagnostic stage that has not failed.
 fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
     let addresses = service.addresses.iter();
     let (known, says) = match stage {

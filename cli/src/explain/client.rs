@@ -1,4 +1,5 @@
-//! The client steps: whether the source ranges admit a client, whether the announcing node accepts its packets, and the reply path.
+//! The steps of `ferrolb explain --client`: whether the source ranges admit a client, whether the announcing node accepts its packets, and
+//! the reply path.
 
 mod unchecked;
 
@@ -19,7 +20,7 @@ use crate::reply_path::{self, ReplyPath};
 use crate::steps::{CheckStep, Mark};
 
 const SOURCE_RANGES_TITLE: &str = "it admits the client";
-/// The marks that outrank a good result for another IP or node, the worst first.
+/// The check results that outrank a good result for another IP or node, the worst first.
 const DOUBTS: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Unknown];
 
 /// Prepends the source range check for `client` to the routing steps in `ways`. Pure.
@@ -90,7 +91,7 @@ fn is_reachable_by(client: Option<IpAddr>, ip: IpAddr) -> bool {
     client.is_none_or(|client| Family::of(client) == Family::of(ip))
 }
 
-/// The steps about the client's path through this node, and about the paths that this node cannot check.
+/// The diagnostic steps about the client's path through this node, and about the paths that this node cannot check.
 pub(super) async fn ways_here(
     node: &str,
     service: &ServiceStatus,
@@ -175,7 +176,7 @@ async fn taken(
             rp_filter_drops(client, address, interface).await
         };
         let (mark, says) = match (is_dropped, &way.cure) {
-            // The client is behind one of the interfaces.
+            // One interface that accepts the packets is enough, because the client is behind only one.
             (Ok(false), _) => {
                 return reverse_path(Mark::Good, format!("rp_filter lets them in on {interface}"));
             }
@@ -196,7 +197,7 @@ async fn taken(
     found
 }
 
-/// Whether `rp_filter` is strict on an interface. The higher of its own value and that of `all` counts.
+/// Whether `rp_filter` is strict on an interface. The higher of the interface's value and `conf/all/rp_filter` applies.
 fn is_strict(interface: &str) -> bool {
     let value = |of| {
         let text = std::fs::read_to_string(ipv4_sysctl(of, "rp_filter")).ok()?;
@@ -205,7 +206,7 @@ fn is_strict(interface: &str) -> bool {
     value("all").max(value(interface)) == Some(1)
 }
 
-/// The steps of [`ways_here`] for a cluster, from the answers of its nodes. Pure.
+/// The diagnostic steps about the client's path through a cluster, from the agents' `answers`. Pure.
 pub(super) fn ways_there(
     answers: &[Answer],
     service: &ServiceStatus,

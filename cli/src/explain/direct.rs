@@ -18,7 +18,7 @@ pub(super) fn of_node(
 ) -> Option<CheckStep> {
     let is_asked =
         |one: &&DirectStatus| client.is_none_or(|client| client.is_ipv4() == one.server.is_ipv4());
-    // Group the ports by path, because most ports share one.
+    // Group the Service ports by forwarding path, because most ports share one.
     let (mut ways, mut mark) = (Vec::<(String, Vec<String>)>::new(), Mark::Good);
     for one in service.direct.iter().filter(is_asked) {
         let (mut says, server) = (

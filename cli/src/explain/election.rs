@@ -10,7 +10,7 @@ use super::kernel::names;
 use super::titles::{ELECTION, THIS_NODE};
 use crate::steps::{CheckStep, Mark};
 
-/// Whether any address of the Service has an elected owner. An address that is lent, or that only BGP announces, has none.
+/// Whether any VIP of the Service has an elected owner. A node or API server IP, or a VIP that only BGP announces, has none.
 pub(super) fn applies(service: &ServiceStatus) -> bool {
     service
         .addresses
@@ -19,7 +19,7 @@ pub(super) fn applies(service: &ServiceStatus) -> bool {
         .any(|a| a.bgp.is_none() || a.barred != Some(Reason::NoAdvertisement))
 }
 
-/// Describes one node's role in the election. Never a fault, because the announcement step reports that fault.
+/// Describes one node's role in electing the VIP's owner. Never a fault, because the announcement step reports that fault.
 pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep {
     let part = |address: &AddressStatus| {
         let ip = address.ip;
@@ -43,7 +43,7 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep
     step(service, format!("{THIS_NODE}{}", parts.join("; ")))
 }
 
-/// Merges the election roles of all nodes, grouping identical sentences. `None`: no node reported a role.
+/// Merges all nodes' roles in the VIP owner election, grouping identical sentences. `None`: no node reported a role.
 pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<CheckStep> {
     let mut parts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for answer in answers.iter().filter(|answer| !answer.election.is_empty()) {
@@ -55,7 +55,7 @@ pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<
     (!says.is_empty()).then(|| step(service, says.join(". ")))
 }
 
-/// The maximum number of distinct sentences in the election step, roughly one per possible reason.
+/// The maximum number of distinct sentences in the step about the VIP owner election, roughly one per possible reason.
 const MAX_SENTENCES: usize = 12;
 
 fn step(service: &ServiceStatus, says: String) -> CheckStep {

@@ -1,4 +1,4 @@
-//! The step that shows who answers ARP or NDP for `spec.externalIPs`. Never a fault, because a router may route these IPs
+//! The `ferrolb explain` step that shows who answers ARP or NDP for `spec.externalIPs`. Never a fault, because a router may route these IPs
 //! to the nodes. Pure.
 
 use ferrolb_node::internal::status::ServiceStatus;
@@ -7,7 +7,7 @@ use super::answer::{Answer, BEST_FIRST, quote};
 use super::titles::EXTERNAL_IPS;
 use crate::steps::{CheckStep, Mark};
 
-/// The maximum number of externalIPs that the step describes.
+/// The maximum number of externalIPs that `ferrolb explain` describes.
 const MAX_SENTENCES: usize = 3;
 
 /// Describes the externalIPs in a Service's status, the unanswered ones first. `None`: the Service has no externalIP.

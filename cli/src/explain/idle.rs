@@ -1,4 +1,5 @@
-//! The step that shows the kernel's idle timeout for TCP connections. Every Service has this timeout, so it is not a warning.
+//! The `ferrolb explain` step that shows the kernel's idle timeout for TCP connections. Every Service has this timeout, so it is not a
+//! warning.
 
 use ferrolb_node::internal::status::{ServiceState, ServiceStatus};
 use ferrolb_proxy::datapath::Kind;

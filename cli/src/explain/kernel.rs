@@ -13,16 +13,16 @@ use super::titles::IN_KERNEL;
 use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark};
 
-/// The title of the kernel step for a cluster.
+/// The title of the step that checks whether a Service is programmed on every node.
 const IN_EVERY_KERNEL: &str = "it is in the kernel of every node";
 
 /// The maximum number of nodes listed in a sentence.
 const MAX_NAMED_NODES: usize = 3;
-/// The maximum number of distinct causes in the kernel step.
+/// The maximum number of distinct kernel programming problems that `ferrolb explain` lists.
 const MAX_CAUSES: usize = 4;
 
-/// The kernel step for one node. `proxy`: the proxy mode in its status. A firewall that drops Service traffic is a fault; other
-/// proxy problems are warnings, because they may not affect this Service.
+/// Checks whether a Service is programmed on one node. `proxy`: the proxy mode in the node's status. A firewall that drops Service traffic
+/// is a fault; other proxy problems are warnings, because they may not affect this Service.
 pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
     let mut own = problems.iter().filter(|p| {
         p.subject == Subject::part(Part::Proxy) && !is_reported_as(p, LOST_CONNECTIONS)
@@ -48,7 +48,8 @@ pub(super) fn firewall<'a>(status: &'a NodeStatus, service: &ServiceStatus) -> O
     own.find_map(|a| status.firewall.get(&Family::of(a.ip).to_string()))
 }
 
-/// The kernel step for a cluster: the number of healthy nodes, and each distinct cause with the affected nodes.
+/// Summarises whether a Service is programmed across a cluster: the number of healthy nodes, and each distinct cause with the affected
+/// nodes.
 pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     let title = IN_EVERY_KERNEL;
     let mut causes: Vec<(&Answer, Vec<&str>)> = Vec::new();
@@ -89,7 +90,7 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     CheckStep { title, mark, says }
 }
 
-/// The kernel step for a cluster in which no node could be queried.
+/// The kernel programming step for a cluster in which no node could be queried.
 pub(super) fn unasked(why: &AskError) -> CheckStep {
     CheckStep {
         title: IN_EVERY_KERNEL,
@@ -98,7 +99,7 @@ pub(super) fn unasked(why: &AskError) -> CheckStep {
     }
 }
 
-/// The sort key for causes, the worst first. With `Warning` or `Good`, the Service is programmed.
+/// The sort key for per-node results, the worst first. With `Warning` or `Good`, the Service is programmed.
 fn severity(mark: Mark) -> u8 {
     match mark {
         Mark::Fault => 0,

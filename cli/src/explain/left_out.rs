@@ -1,4 +1,4 @@
-//! The step about endpoints on nodes that cannot be reached. Pure.
+//! The `ferrolb explain` step about endpoints on nodes that cannot be reached. Pure.
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Problem, Subject};

@@ -1,5 +1,5 @@
-//! The steps about lost connections, and about disabled IP forwarding as a cause. They come first, because a loss is observed,
-//! while the other steps are possible causes.
+//! The `ferrolb explain` steps about lost connections, and about disabled IP forwarding as a cause. They come first, because a loss is
+//! observed, while the other steps are possible causes.
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;

@@ -1,4 +1,4 @@
-//! The step about endpoints that fail their probes. Pure.
+//! The `ferrolb explain` step about endpoints that fail their readiness probes. Pure.
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::Problem;

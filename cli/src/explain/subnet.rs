@@ -1,5 +1,5 @@
-//! The step about an announcement that clients cannot follow: on layer 2 outside the node's subnets, or only by BGP inside one. It is
-//! never a fault, because routes that no node sees may lead there.
+//! The `ferrolb explain` step about a VIP that clients may not find: announced on layer 2 outside the node's subnets, or only by BGP inside
+//! one. Never a fault, because routers may have routes to the VIP that no node sees.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use super::titles::SUBNET;
 use crate::reply_path;
 use crate::steps::{CheckStep, Mark, step};
 
-/// A warning about the first address whose announcement does not fit the subnets of this machine.
+/// Warns about the first VIP that is announced on layer 2 outside this node's subnets, or only by BGP inside one.
 pub(super) async fn of_node(service: &ServiceStatus, client: Option<IpAddr>) -> Option<CheckStep> {
     let host = reply_path::interfaces().await.ok()?;
     let subnet = |ip| {
@@ -23,7 +23,7 @@ pub(super) async fn of_node(service: &ServiceStatus, client: Option<IpAddr>) -> 
     Some(step(SUBNET, Mark::Warning, Some(says)))
 }
 
-/// The warning for one address. `subnet`: this node's subnet that contains the address. Pure.
+/// The warning if a VIP's announcement does not fit its subnet. `subnet`: this node's subnet that contains the VIP. Pure.
 fn warning(
     address: &AddressStatus,
     subnet: Option<IpNet>,

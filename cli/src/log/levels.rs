@@ -23,7 +23,7 @@ pub(super) fn usual() -> EnvFilter {
     asked.unwrap_or_else(|| EnvFilter::new(format!("info,{LIBRARY_LEVELS}")))
 }
 
-/// Sets the levels that the file has now, and then whenever it changes.
+/// Applies the log levels in `file` now, and again whenever the file changes.
 pub(super) fn follow(file: PathBuf, set: impl Fn(EnvFilter) + Send + 'static) {
     let mut known = Ok(String::new());
     let mut look = move || {

@@ -99,7 +99,7 @@ async fn take_over(args: &ApplyArgs) -> Result<(), Error> {
     ready.await.map_err(Error::Failed)?;
     let (mut nodes, mut findings) = (Nodes::new(), Vec::new());
     for node in &survey.nodes {
-        // The datapath of an interrupted or unfinished migration stays.
+        // Keep the datapath that an interrupted or unfinished migration recorded for the node.
         let recorded = survey
             .record
             .as_ref()
@@ -171,7 +171,7 @@ async fn roll_back(args: &SessionArgs) -> Result<(), Error> {
     run(&cluster, args, findings.collect(), &migration, success).await
 }
 
-/// Shows the findings and the plan, and executes the plan. `success` is printed only if no work remains.
+/// Shows the preflight findings and the migration plan, and executes the plan. `success` is printed only if no work remains.
 async fn run(
     cluster: &Cluster<'_>,
     args: &SessionArgs,

@@ -23,10 +23,10 @@ use crate::survey::workload::{self, Workload};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of one command on a node. A slow node takes seconds to start it.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long connections may fail after a step before the step is rolled back.
+/// How long connections may fail after a migration step before the step is rolled back.
 const MAX_FAILURE_TIME: Duration = Duration::from_secs(5);
 
-/// The targets that accepted connections, each with the machine from which it was tested.
+/// The Service IPs and ports that accepted connections, each with the machine from which it was tested.
 type Reached = BTreeSet<(String, SocketAddr)>;
 
 /// The cluster that is being migrated.
@@ -35,7 +35,7 @@ pub(super) struct Cluster<'a> {
     pub(super) survey: &'a Survey,
     /// The headless Service that selects the agent pods.
     pub(super) agents: ObjectKey,
-    /// The nodes whose agents do not answer. Steps change them without waiting for the result.
+    /// The nodes whose agents do not answer. Migration steps change these nodes without waiting for the result.
     pub(super) absent: BTreeSet<String>,
     pub(super) has_agents: bool,
     pub(super) timeout: Duration,
@@ -67,7 +67,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Applies a step and waits for its goal. A reversible step fails if a target that accepted connections before no longer does.
+    /// Applies a migration step and waits for its goal. A reversible step fails if a Service port that accepted connections before no
+    /// longer does.
     pub(super) async fn take(&self, step: &Step) -> Result<(), String> {
         let node = match &step.goal {
             Goal::Proxy(_, node) | Goal::Session(_, node, _) => {
@@ -82,7 +83,7 @@ impl<'a> Cluster<'a> {
         }
         // Controllers and agents learn of Nodes and of workloads by separate watches, so the next change must not follow at once.
         tokio::time::sleep(POLL_INTERVAL).await;
-        // A DaemonSet that gets its template back restarts its pods one after the other.
+        // A DaemonSet whose pod template is restored restarts its pods one after the other.
         let turns = match &step.goal {
             Goal::Workloads(all)
                 if step.way_back.is_none() && all.iter().any(|w| w.kind == "DaemonSet") =>
@@ -173,7 +174,7 @@ impl<'a> Cluster<'a> {
         node: &str,
         proxy: ProxyMode,
     ) -> Result<Inspection, String> {
-        // Without `server`, an agent can start after a reboot only if it reaches one of the stored API servers.
+        // Without `--server`, an agent can start after a reboot only if it reaches one of the stored API server endpoints.
         let maps = self.api("ConfigMap", self.agents.namespace());
         let stored = maps.get("ferrolb-api-servers").await.ok();
         let servers = stored
@@ -198,7 +199,8 @@ impl<'a> Cluster<'a> {
         Ok(found)
     }
 
-    /// Tries connections through a node: from the node itself, from another node, and from this machine.
+    /// Tests Service connections through a node: from the node itself, from another node, and from this machine. Returns the targets that
+    /// accepted.
     async fn reach(&self, node: Option<&str>) -> Result<Reached, String> {
         let Some(node) = self
             .survey
@@ -239,7 +241,7 @@ impl<'a> Cluster<'a> {
         Ok(reached)
     }
 
-    /// Checks whether a goal is reached. The error says what is missing.
+    /// Checks whether a migration step's goal is reached. The error says what is missing.
     pub(super) async fn check(&self, goal: &Goal) -> Result<(), String> {
         match goal {
             Goal::Workloads(all) => self.check_workloads(all).await,
@@ -328,7 +330,7 @@ impl<'a> Cluster<'a> {
             } else {
                 0
             };
-            // A rolling update stalls at a node that is down, so do not wait for it then.
+            // A rolling update stalls at a node that is down, so do not wait for the rollout while an agent is absent.
             let rolls = now.updated < now.wanted
                 && excused == 0
                 && now.update_strategy["type"] != "OnDelete";

@@ -82,7 +82,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
     }
 }
 
-/// The pools, their advertisements and the peers as YAML.
+/// Renders the legacy ConfigMap's pools, advertisements and BGP peers as custom resources in YAML.
 fn objects(config: &LegacyConfig) -> Result<String, Error> {
     let (mut names, mut notes, mut all) = (BTreeSet::new(), String::new(), Vec::new());
     let mut layer2 = BTreeSet::new();

@@ -91,7 +91,7 @@ async fn finish(args: &FinishArgs) -> Result<(), Error> {
     ))
 }
 
-/// Reads the cluster, and plans the removal.
+/// Reads the cluster, and plans the removal of MetalLB and kube-proxy.
 async fn prepare(args: &FinishArgs) -> Result<(Connection, Plan), Error> {
     let session = Session::open(&args.session).await?;
     let (connection, survey) = (&session.connection, &session.survey);
@@ -106,7 +106,8 @@ async fn prepare(args: &FinishArgs) -> Result<(Connection, Plan), Error> {
     Ok((session.connection, plan))
 }
 
-/// Lists a kind in all namespaces. Of the Secrets and ConfigMaps outside `namespace`, lists only the release records of `known` workloads.
+/// Lists a kind in all namespaces. Of the Secrets and ConfigMaps outside `namespace`, lists only the Helm release records of `known`
+/// workloads.
 async fn list(
     connection: &Connection,
     version: &'static str,

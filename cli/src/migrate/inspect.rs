@@ -22,9 +22,9 @@ use crate::problem::is_reported_as;
 use crate::steps::Mark;
 use crate::{api, check, status};
 
-/// How many connections a target must accept. They may go to different endpoints.
+/// How many test connections a Service port must accept. The connections may go to different endpoints.
 const CONNECTIONS_PER_TARGET: usize = 3;
-/// The timeout for all connections to one target together.
+/// The timeout for all test connections to one Service port together.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ pub(super) struct Inspection {
     pub(super) speaks_bgp: bool,
     pub(super) knows_server: bool,
     pub(super) has_own_rules: bool,
-    /// False for agents of earlier releases, which do not read the roles record.
+    /// False for agents of earlier releases, which do not read the `ferrolb-roles` ConfigMap.
     pub(super) follows_record: bool,
     /// The kernel has kube-proxy's rules.
     pub(super) has_kube_proxy: bool,

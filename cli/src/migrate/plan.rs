@@ -17,7 +17,7 @@ use crate::survey::workload::{
 /// Annotations that save a workload's settings for `migrate undo`.
 const SAVED_STRATEGY: &str = "ferrolb.io/update-strategy";
 const SAVED_REPLICAS: &str = "ferrolb.io/replicas";
-/// kube-proxy in kubeadm's ClusterConfiguration: on, off as kubeadm writes it, and off as `migrate check` does.
+/// kube-proxy's entry in kubeadm's ClusterConfiguration when enabled. `ADDON_OFF` has the disabled forms of kubeadm and `migrate check`.
 const ADDON_ON: &str = "\nproxy: {}\n";
 const ADDON_OFF: [&str; 2] = [
     "\nproxy:\n  disabled: true\n",
@@ -42,15 +42,15 @@ pub(super) struct Change {
 /// The condition that completes a migration step.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Goal {
-    /// These workloads have as many ready pods as they want, and no others.
+    /// These workloads have their desired number of ready pods, and no other pods.
     Workloads(Vec<Workload>),
-    /// The given side is the proxy on the named node, and the other side's rules are gone.
+    /// The given side (ferrolb or kube-proxy) is the proxy on the named node, and the other side's rules are gone.
     Proxy(Side, String),
-    /// The agent of this node has a BGP session or, for `Others`, has left BGP to these workloads.
+    /// The named node's agent has a BGP session or, for `Side::Others`, has left BGP to the listed MetalLB workloads.
     Session(Side, String, Vec<Workload>),
-    /// ferrolb announces all VIPs or, for `Others`, none.
+    /// ferrolb announces all VIPs or, for a rollback (`Side::Others`), none.
     Announcements(Side),
-    /// No Service of this class has IPs that only another controller would assign.
+    /// No Service of this `loadBalancerClass` has IPs that only another controller would assign.
     Allocation(Option<String>),
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Step {
     pub(super) title: String,
     pub(super) changes: Vec<Change>,
     pub(super) goal: Goal,
-    /// The step that undoes this one if it fails. If there is one, real connections are tried before and after this step.
+    /// The rollback for this migration step. If set, Service connections are tested before and after this step.
     pub(super) way_back: Option<Box<Step>>,
 }
 
@@ -72,12 +72,12 @@ pub(super) fn step(title: impl Into<String>, changes: Vec<Change>, goal: Goal) -
     }
 }
 
-/// A step that is complete as soon as its changes are applied.
+/// A migration step that is complete as soon as its changes are applied.
 pub(super) fn immediate(title: impl Into<String>, changes: Vec<Change>) -> Step {
     step(title, changes, Goal::Workloads(Vec::new()))
 }
 
-/// Builds the step towards `to`, with the step in the opposite direction as its rollback.
+/// Builds the migration step towards `to`, with the step in the opposite direction as its rollback.
 fn reversible(to: Side, step_to: impl Fn(Side) -> Step) -> Step {
     let from = match to {
         Side::Ferrolb => Side::Others,
@@ -89,7 +89,8 @@ fn reversible(to: Side, step_to: impl Fn(Side) -> Step) -> Step {
     }
 }
 
-/// The steps that hand the cluster to a side. The proxy is replaced while MetalLB announces, so that the agents' restarts move no address.
+/// Plans the migration to ferrolb, or the rollback. The proxy is replaced while MetalLB announces, so that the agents' restarts move no
+/// VIP.
 pub(super) fn plan(
     survey: &Survey,
     to: Side,
@@ -114,8 +115,7 @@ pub(super) fn plan(
     let mut parts = Vec::new();
     if !kube_proxy.is_empty() && (replaces_proxy || to == Side::Others) {
         let mut steps = by_node(survey, to, &kube_proxy, KUBE_PROXY_LABEL, Goal::Proxy);
-        // Change kubeadm's configuration before the last step, which marks the DaemonSet as migrated: a run after that would skip the
-        // change.
+        // Change kubeadm's configuration before the last step, which marks the DaemonSet as migrated: a later run would skip the change.
         steps.splice(steps.len() - 1..steps.len() - 1, kubeadm(survey, to));
         parts.push(steps);
     }
@@ -202,7 +202,7 @@ fn placement(workload: &Workload, label: &str, is_required: bool) -> Value {
     json!({"spec": {"nodeSelector": selector, "affinity": affinity}})
 }
 
-/// Makes a patch remove each object of which it removes all fields.
+/// Replaces each JSON object in `patch` whose fields are all null with null, so that the patch removes the whole object.
 fn remove_emptied(patch: &mut Value) {
     if let Some(fields) = patch.as_object_mut().filter(|fields| !fields.is_empty()) {
         fields.values_mut().for_each(remove_emptied);
@@ -212,7 +212,7 @@ fn remove_emptied(patch: &mut Value) {
     }
 }
 
-/// Lets a DaemonSet run only on the Nodes with a label. During a migration, `OnDelete` keeps its pods there from restarting.
+/// Lets a DaemonSet run only on the Nodes with `label`. During a migration, `OnDelete` keeps the remaining pods from restarting.
 fn restrict(set: &Workload, label: &str, is_migrating: bool) -> Change {
     let mut strategy = original_strategy(set);
     let saved = is_migrating.then(|| strategy.to_string());
@@ -316,13 +316,13 @@ fn announce(to: Side, sets: &[Workload]) -> Step {
     })
 }
 
-/// Replaces the speakers node by node, because a router accepts one session from each node. Each change makes the other speakers move
-/// addresses on layer 2, so ferrolb announces those on all nodes meanwhile.
+/// Replaces MetalLB's speakers node by node, because a router accepts one BGP session from each node. Each change makes the other speakers
+/// move layer 2 VIPs, so ferrolb announces those VIPs on all nodes meanwhile.
 fn with_bgp(survey: &Survey, to: Side, sets: &[Workload]) -> Vec<Step> {
     let goal = |side, node| Goal::Session(side, node, sets.to_vec());
     let mut steps = by_node(survey, to, sets, SPEAKER_LABEL, goal);
     if to == Side::Others {
-        // The last step restarts the speakers, so ferrolb must announce until it is done.
+        // The last step restarts MetalLB's speakers, so ferrolb must announce until that step is done.
         if let Some(last) = steps.last_mut() {
             last.changes = run_speakers(sets, true);
         }
@@ -334,7 +334,7 @@ fn with_bgp(survey: &Survey, to: Side, sets: &[Workload]) -> Vec<Step> {
     steps
 }
 
-/// Stops or starts all layer 2 speakers together. One that stopped alone would make the others move its addresses.
+/// Stops or starts all of MetalLB's layer 2 speakers together. If one stopped alone, the others would take over its VIPs.
 fn all_at_once(to: Side, sets: &[Workload]) -> Vec<Step> {
     let (what, settled) = (names(sets), Goal::Workloads(sets.to_vec()));
     let speakers = |side| match side {
@@ -375,8 +375,8 @@ fn controller(to: Side, workload: &Workload) -> Step {
     )
 }
 
-/// Turns MetalLB's webhooks off, by a selector that no object matches, or on. Without its controller, they would refuse every change of a
-/// pool.
+/// Disables MetalLB's webhooks with a selector that matches nothing, or enables them again. Without MetalLB's controller, the webhooks
+/// would reject every pool change.
 fn webhooks(survey: &Survey, to: Side) -> Option<Step> {
     let is_off = to == Side::Ferrolb;
     let changes = survey
@@ -403,8 +403,8 @@ fn webhooks(survey: &Survey, to: Side) -> Option<Step> {
     Some(immediate(title, changes.collect())).filter(|step| !step.changes.is_empty())
 }
 
-/// Hides the webhooks' Services from the proxies, or undoes that. Without MetalLB's controller they have no endpoints, which the status
-/// would show as a fault.
+/// Hides MetalLB's webhook Services from the service proxies, or undoes that. Without MetalLB's controller they have no endpoints, which
+/// the status would show as a fault.
 fn webhook_services(survey: &Survey, to: Side) -> Vec<Step> {
     let (verb, label) = match to {
         Side::Ferrolb => ("Stop", Some("none")),

@@ -1,4 +1,5 @@
-//! Decides which roles a migration can transfer, and plans the changes to the roles record around those to the workloads. Pure.
+//! Decides which roles a migration can transfer, and plans the changes to the `ferrolb-roles` ConfigMap before and after the workload
+//! changes. Pure.
 
 #[cfg(test)]
 mod tests;
@@ -21,14 +22,14 @@ use crate::survey::workload::{METALLB, Program};
 
 /// The reports of the agents that responded, by node name.
 pub(super) type Nodes = BTreeMap<String, Inspection>;
-/// Changes to the record. `None` removes a key.
+/// Changes to the `ferrolb-roles` ConfigMap. `None` removes a key.
 type Entries = BTreeMap<String, Option<String>>;
 
 /// A migration's steps, and the work that remains afterwards.
 #[derive(Debug, Default)]
 pub(super) struct Migration {
     pub(super) steps: Vec<Step>,
-    /// The roles that the steps do not transfer, each with the reason or with the user's next step.
+    /// The roles (allocation, announcement, proxy) that the migration does not transfer, each with the reason or with the user's next step.
     pub(super) remaining: Vec<String>,
     /// Whether ferrolb becomes or stays the service proxy.
     pub(super) replaces_proxy: bool,
@@ -40,7 +41,7 @@ pub(super) struct Planner<'a> {
     nodes: &'a Nodes,
     class: Option<&'a str>,
     namespace: &'a str,
-    /// The record after the steps planned so far.
+    /// The `ferrolb-roles` ConfigMap after the migration steps planned so far.
     record: Option<Record>,
     migration: Migration,
 }
@@ -94,7 +95,7 @@ impl<'a> Planner<'a> {
         self.migration
     }
 
-    /// The proxy role to record, and why another proxy stays for now.
+    /// Returns the proxy role's holder for the `ferrolb-roles` ConfigMap, and a message if the current proxy stays for now.
     fn proxy_holder(&self, proxy: Proxy, has_daemon_set: bool) -> (Option<Holder>, Option<String>) {
         let stays = |holder, why: &str| {
             (
@@ -162,7 +163,7 @@ impl<'a> Planner<'a> {
         let starts_daemon_set = changes_proxy(&steps);
         let mut running = running(self.survey, &[Program::KubeProxy]).into_iter();
         let has_own_rules = self.nodes.values().any(|node| node.has_own_rules);
-        // Without a record, ferrolb keeps both roles until MetalLB is back.
+        // Without entries in the `ferrolb-roles` ConfigMap, ferrolb keeps assigning and announcing IPs until MetalLB is back.
         self.assign(&[ALLOCATION, ANNOUNCEMENT], None);
         self.migration.steps.extend(steps);
         let is_recorded = |record: &Record| {
@@ -220,7 +221,7 @@ impl<'a> Planner<'a> {
         }));
     }
 
-    /// Gives roles to a holder on all nodes, or removes them from the record. Returns whether the record changes.
+    /// Assigns `roles` to `holder` on all nodes, or removes them from the `ferrolb-roles` ConfigMap. Returns true if the ConfigMap changes.
     fn assign(&mut self, roles: &[&str], holder: Option<Holder>) -> bool {
         let keys = self.record.iter().flat_map(|record| record.0.keys());
         let overrides = keys.filter(|key| {

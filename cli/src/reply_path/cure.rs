@@ -1,4 +1,4 @@
-//! The commands that send replies through the interface of their requests. Pure.
+//! Builds the shell commands that route replies out of the ingress interface. Pure.
 
 use std::net::IpAddr;
 
@@ -15,13 +15,13 @@ const FIRST_TABLE: u32 = 7000;
 /// The firewall mark bits that the suggested commands use. Calico, Cilium and kube-proxy use higher ones.
 pub(super) const MARK_MASK: u32 = 0xff;
 
-/// The mark of replies to requests that arrived on an interface. It is never 0.
+/// The firewall mark for replies to requests that arrived on the interface `arrival`. Never 0.
 pub(super) fn mark(arrival: &Link) -> u32 {
     arrival.index.saturating_sub(1) % MARK_MASK + 1
 }
 
-/// Commands that give these replies their mark, whether a pod or the node itself sends them. Requests get none, because they must
-/// still find endpoints behind the default route. So `rp_filter` does not see the new route, and must be loose.
+/// Shell commands that set a firewall mark on replies to requests from `arrival`, whether a pod or the node itself sends them. Requests get
+/// no mark, because they must still find endpoints behind the default route. So `rp_filter` does not see the new route, and must be loose.
 pub(super) fn marking(arrival: &Link, address: IpAddr) -> String {
     let (name, mark) = (&arrival.name, mark(arrival));
     let set = |of| format!("{of} mark set {of} mark & {:#x} | {mark:#x}", !MARK_MASK);
@@ -40,8 +40,8 @@ pub(super) fn marking(arrival: &Link, address: IpAddr) -> String {
     }
 }
 
-/// Commands that replace one route for the selector `replies`. More specific routes, such as those to pods, still count. A rule
-/// without a priority goes before all others, so the second one is looked at first.
+/// Policy routing commands that override the route `wrong` for packets that match `replies`. More specific routes, such as those to pods,
+/// still apply. A rule without a priority goes before all others, so the second rule is evaluated first.
 pub(super) fn rules(
     ip: &str,
     replies: &str,
@@ -50,7 +50,7 @@ pub(super) fn rules(
     (arrival, via): (&Link, &str),
 ) -> String {
     let (table, length) = (FIRST_TABLE.saturating_add(arrival.index), wrong.prefix_len);
-    // Only the client is known to need no router.
+    // Without a router, route only the client's own IP, because no other IP is known to be on-link.
     let clients = if via.contains(ROUTER) {
         IpNet::new(client, length)
     } else {

@@ -26,18 +26,18 @@ use crate::api;
 use crate::error::Error;
 use crate::status::args::{Scope, Target};
 
-/// Queries the API server.
+/// Builds the cluster-wide status from the API server.
 pub(crate) fn ask(args: &Target) -> Result<ClusterStatus, Error> {
     api::runtime()?.block_on(async { gather(&connect(args).await?, &args.scope()).await })
 }
 
-/// Connects, and checks that the server answers. The source in [`gather`] would wait for an unreachable server to return, but a user
+/// Connects, and checks that the API server answers. The watches in [`gather`] would wait for an unreachable server to return, but a user
 /// of this command needs the answer at once.
 pub(crate) async fn connect(args: &Target) -> Result<Connection, Error> {
     api::connect(args.kubeconfig.clone().flatten(), args.context.clone()).await
 }
 
-/// Lists everything that the status needs.
+/// Lists the cluster's objects, and builds the cluster-wide status from them.
 pub(crate) async fn gather(connection: &Connection, args: &Scope) -> Result<ClusterStatus, Error> {
     let first = collect::lists(&connection.client, &args.pool_namespace).await;
     let first = first.map_err(|missing| Error::ApiServer {

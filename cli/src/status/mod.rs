@@ -22,7 +22,7 @@ use crate::output::{Output, encode};
 /// The size limit of an agent's status response.
 const MAX_STATUS_BYTES: u64 = 256 << 20;
 
-/// How long an agent may take to count its kept connections.
+/// How long an agent may take to count the connections that still pass through its drained node.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
 const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -85,7 +85,7 @@ fn is_well(health: &Health) -> bool {
     health.findings().next().is_none()
 }
 
-/// The data of the web UI for a node or a cluster.
+/// The JSON status of a node or a cluster, for the web UI.
 pub(crate) fn json(target: &Target) -> Result<String, Error> {
     if asks_cluster(target) {
         page_json(&cluster::ask(target)?, Health::of_cluster)
@@ -94,7 +94,7 @@ pub(crate) fn json(target: &Target) -> Result<String, Error> {
     }
 }
 
-/// The output of `ferrolb status -o json`, plus the assessment that the web UI renders.
+/// The output of `ferrolb status -o json`, plus the `health` field that the web UI renders.
 pub(crate) fn page_json<S: Serialize>(
     status: &S,
     assess: fn(&S) -> Health,
@@ -104,7 +104,7 @@ pub(crate) fn page_json<S: Serialize>(
     Ok(encode(&json, Output::Json)?.unwrap_or_default())
 }
 
-/// The status of the node behind a socket.
+/// Reads the local agent's status from its Unix socket.
 pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
     let path = || socket.to_owned();
     let stream = UnixStream::connect(socket);

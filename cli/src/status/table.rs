@@ -10,7 +10,7 @@ use ferrolb_node::internal::status::{
     PoolUsage, ServiceHealth, ServiceStatus, grouped,
 };
 
-/// The maximum number of Services for which a sentence is printed.
+/// The maximum number of Services explained in each section below the status tables.
 const MAX_REASON_LINES: usize = 50;
 
 /// Renders a node's status as tables. `wide` shows all Service columns.
@@ -138,7 +138,7 @@ pub(crate) fn render_cluster(status: &ClusterStatus, wide: bool) -> String {
     text
 }
 
-/// Why nodes have their datapaths, with one line for each reason.
+/// Appends why the nodes chose their datapaths, with one line for each reason.
 fn proxy_reasons(text: &mut String, nodes: &[ClusterNode]) {
     let reasons = nodes.iter().flat_map(|n| &n.proxy_reason);
     let counted = grouped(reasons.map(|reason| (reason, ())));
@@ -268,7 +268,7 @@ fn findings(text: &mut String, health: &Health, notes: &[String]) {
     }
 }
 
-/// A title with up to `limit` indented lines, or nothing if there are no lines.
+/// Appends a title with up to `limit` indented lines, or nothing if there are no lines.
 fn section(text: &mut String, title: &str, lines: impl Iterator<Item = String>, limit: usize) {
     for (index, line) in lines.enumerate() {
         if index == 0 {
@@ -319,7 +319,7 @@ fn list(items: impl Iterator<Item = String>) -> String {
     }
 }
 
-/// Left-aligned columns, three spaces apart, no trailing blanks.
+/// Appends a table with left-aligned columns, three spaces apart, no trailing blanks.
 fn columns(text: &mut String, head: &[&str], rows: impl Iterator<Item = Vec<String>>) {
     let rows = rows.map(|row| row.iter().map(|c| harmless(c).into_owned()).collect());
     let rows: Vec<Vec<String>> = std::iter::once(head.iter().map(ToString::to_string).collect())

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::facts::Survey;
 use crate::steps::{CheckStep, Mark};
 
-/// How many addresses the step names.
+/// How many externalIPs the check's message lists.
 const MAX_NAMED_ADDRESSES: usize = 5;
 
 /// The IPv4 externalIPs that no Node has, each as `ADDRESS (NAMESPACE/NAME)`.

@@ -13,10 +13,10 @@ use super::kube_proxy::KubeProxyConfig;
 use super::targets::Targets;
 use super::workload::{Labels, Program, Workload};
 
-/// The label that keeps a node from announcing.
+/// The label that keeps a node from announcing VIPs.
 pub(super) const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// The label of a Service that the usual proxies leave alone.
+/// The label that makes kube-proxy and ferrolb's proxy ignore a Service.
 pub(crate) const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// A label that no object has. Selecting it stops a DaemonSet or a webhook.
 pub(crate) const STOPPED_LABEL: &str = "ferrolb.io/stopped";
@@ -49,12 +49,13 @@ pub(crate) struct Webhook {
     pub(crate) name: String,
     pub(crate) hooks: Vec<String>,
     pub(crate) is_off: bool,
-    /// The Service that leads to MetalLB, and whether it has the label [`PROXY_NAME_LABEL`].
+    /// MetalLB's webhook Service, and whether it has the label [`PROXY_NAME_LABEL`].
     pub(crate) service: Option<(ObjectKey, bool)>,
 }
 
 impl Webhook {
-    /// Picks MetalLB's hooks from a configuration. A policy engine may check the same kinds, so a hook's name must contain "metallb".
+    /// Picks MetalLB's hooks from a ValidatingWebhookConfiguration. A policy engine may check the same kinds, so a hook's name must contain
+    /// "metallb".
     pub(crate) fn of_metallb(object: &DynamicObject, services: &[DynamicObject]) -> Option<Self> {
         let mut hooks = object.data["webhooks"].as_array()?.clone();
         hooks.retain(|hook| {
@@ -97,7 +98,7 @@ pub(crate) struct Survey {
     pub(crate) undefined: Vec<String>,
     /// MetalLB's old ConfigMap exists.
     pub(crate) legacy: bool,
-    /// Where ferrolb looks for pools.
+    /// The namespace in which ferrolb looks for pools.
     pub(crate) pool_namespace: String,
     /// A message for each BGP setting that ferrolb refuses.
     pub(crate) bgp_refusals: Vec<String>,
@@ -106,9 +107,9 @@ pub(crate) struct Survey {
     pub(crate) distribution: Distribution,
     /// The distribution is configured to start kube-proxy without a DaemonSet.
     pub(crate) has_built_in_proxy: bool,
-    /// The roles record. `None` if its ConfigMap does not exist.
+    /// The content of the ConfigMap `ferrolb-roles`. `None` if the ConfigMap does not exist.
     pub(crate) record: Option<Record>,
-    /// The image of the last Helm release, which the record keeps after an uninstall.
+    /// The image of the last Helm release, which the `ferrolb-roles` ConfigMap keeps after an uninstall.
     pub(crate) last_image: Option<String>,
     pub(crate) foreign: Vec<ForeignStatus>,
     /// A message for each kube-vip or Cilium annotation that ferrolb ignores.
@@ -121,7 +122,7 @@ pub(crate) struct Survey {
     pub(crate) kubeadm: Option<String>,
     pub(crate) has_peers: bool,
     pub(crate) has_l2_advertisement: bool,
-    /// An address whose family has no BGP peer, and a peer that FRR may send it to.
+    /// A VIP whose IP family has no BGP peer, and a peer that FRR may advertise the VIP to.
     pub(crate) without_peer: Option<(IpAddr, String)>,
     pub(crate) targets: Targets,
     /// The warnings that `migrate undo` prints.

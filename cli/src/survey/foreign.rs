@@ -27,7 +27,8 @@ pub(crate) struct ForeignStatus {
     pub(crate) is_kept: bool,
 }
 
-/// The foreign statuses of `services`. `pools` are the IPAddressPools, and `legacy_config` is the text of MetalLB's old ConfigMap.
+/// The load-balancer statuses that third-party controllers wrote to `services`. `pools` are the IPAddressPools, and `legacy_config` is the
+/// text of MetalLB's old ConfigMap.
 pub(super) fn statuses(
     services: &[DynamicObject],
     pools: &[DynamicObject],
@@ -70,7 +71,7 @@ pub(super) fn statuses(
     services.iter().filter_map(status).collect()
 }
 
-/// Decodes a list item. A Service loses its class, so that one allocation pass covers all classes.
+/// Decodes a listed API object. A Service loses its `loadBalancerClass`, so that one allocation pass covers all classes.
 fn upsert(version: &str, kind: &str, mut tree: Value) -> Option<Change> {
     (tree["apiVersion"], tree["kind"]) = (version.into(), kind.into());
     let decoded = decode::object(&tree, decode::METALLB_NAMESPACE);

@@ -1,4 +1,5 @@
-//! Before 0.15, MetalLB's modes with FRR sent the routes of both families to every peer. Now a peer must ask for that. Pure.
+//! Before 0.15, MetalLB's modes with FRR sent the routes of both families to every peer. Now a peer must set `dualStackAddressFamily`.
+//! Pure.
 
 use std::net::IpAddr;
 
@@ -10,7 +11,7 @@ use super::targets::addresses;
 use super::workload::Program;
 use crate::steps::{CheckStep, Mark, step};
 
-/// An address of a Service for whose family there is no peer, and a peer that FRR may send it to.
+/// Finds a VIP whose IP family has no BGP peer. Returns the VIP, and a peer that FRR may advertise it to.
 pub(super) fn without_peer(
     peers: &[&DynamicObject],
     services: &[DynamicObject],

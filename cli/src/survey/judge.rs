@@ -1,4 +1,4 @@
-//! Evaluates a survey before installation, after installation, and for a migration. Pure.
+//! Evaluates a cluster survey before installation, after installation, and for a migration. Pure.
 
 use ferrolb_node::internal::roles::{Holder, Record};
 use ferrolb_node::internal::status::{Agent, ClusterNode};
@@ -41,7 +41,7 @@ fn replacement(survey: &Survey) -> [CheckStep; 2] {
     ]
 }
 
-/// Whether ferrolb can be installed now. `is_proxy`: it is to replace kube-proxy.
+/// Checks whether ferrolb can be installed now. `is_proxy`: ferrolb is to replace kube-proxy.
 pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Vec<CheckStep> {
     let mut steps = vec![alone(survey), webhook(survey), proxy(survey, is_proxy)];
     steps.extend(replacement(survey).into_iter().filter(|_| is_proxy));
@@ -160,7 +160,7 @@ fn changed_services(survey: &Survey, class: Option<&str>) -> [CheckStep; 2] {
     ]
 }
 
-/// Checks that the roles record is valid, and that MetalLB's speakers have not returned after a takeover.
+/// Checks that the `ferrolb-roles` ConfigMap is valid, and that MetalLB's speakers have not returned after a takeover.
 fn record(survey: &Survey) -> CheckStep {
     let (title, record) = ("the recorded roles are in effect", survey.record.as_ref());
     if let Some(mistake) = record.and_then(Record::mistake) {
@@ -273,7 +273,7 @@ pub(crate) fn is_in_ipvs_mode(survey: &Survey) -> Option<bool> {
     by_flag.map(|mode| mode == "ipvs").or(by_file)
 }
 
-/// Which datapath keeps the connections that are open through kube-proxy.
+/// A message that says which datapath preserves the connections that are open through kube-proxy.
 pub(super) fn connections(survey: &Survey) -> &'static str {
     match is_in_ipvs_mode(survey) {
         Some(true) => {
@@ -347,7 +347,7 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
     steps
 }
 
-/// The step about other load balancers. It does not apply to an installation with a class.
+/// The title of the check for other load balancers, which does not apply to an installation with a `loadBalancerClass`.
 pub(crate) const NO_OTHER_BALANCER: &str = "no other load balancer runs";
 
 /// The command that stops a workload but keeps it for a rollback.

@@ -13,7 +13,7 @@ pub(crate) struct KubeProxyConfig {
     pub(super) problems: Vec<Problem>,
     /// A default behaviour of kube-proxy that ferrolb does not have.
     pub(super) lost_default: Option<&'static str>,
-    /// The fields that affect ferrolb's behaviour.
+    /// The KubeProxyConfiguration fields that affect ferrolb's behaviour.
     pub(super) followed: Vec<String>,
 }
 
@@ -43,7 +43,7 @@ pub(super) fn read(text: &str) -> KubeProxyConfig {
     }
 }
 
-/// The JSON pointers of all values that are no objects.
+/// The JSON pointers of all values that are not objects.
 fn leaves(value: &Value, at: &str) -> Vec<String> {
     let Some(fields) = value.as_object() else {
         return vec![at.to_owned()];

@@ -44,7 +44,7 @@ fn ignores_exclusion(workload: &Workload) -> bool {
         .is_some_and(|value| value != "false")
 }
 
-/// The steps whose faults cost Services their traffic once MetalLB is stopped. `class`: the one that ferrolb is to serve.
+/// Checks for faults that would break Service traffic once MetalLB is stopped. `class`: the `loadBalancerClass` that ferrolb is to serve.
 pub(super) fn check(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
     let metallb = workloads(survey, &METALLB).next();
     let elsewhere = metallb.filter(|w| w.key.namespace() != survey.pool_namespace).map(|w| {
@@ -68,7 +68,8 @@ pub(super) fn check(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
     ]
 }
 
-/// Checks whether the exclusion label stops all nodes from announcing (reported with `mark`), or some from which MetalLB announces.
+/// Checks whether the label `exclude-from-external-load-balancers` stops all nodes from announcing (reported with `mark`), or some nodes
+/// from which MetalLB announces.
 pub(super) fn announcers(survey: &Survey, mark: Mark) -> CheckStep {
     let ignores = |programs: &[Program]| workloads(survey, programs).any(ignores_exclusion);
     let title = "nodes may announce";

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 const MAX_SERVICES: usize = 12;
 
-/// The first TCP port of some Services.
+/// The targets of a migration's connection tests: the first TCP port of a sample of Services.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Targets {
     pub(crate) cluster_ips: Vec<SocketAddr>,
@@ -16,7 +16,7 @@ pub(crate) struct Targets {
     pub(crate) node_ports: Vec<u16>,
 }
 
-/// Chooses the targets: the API server's Service first, and then the Services that outside clients use.
+/// Chooses the targets of a migration's connection tests: the API server's Service first, and then the Services that outside clients use.
 pub(super) fn of(services: &[DynamicObject]) -> Targets {
     let number = |value: &Value| u16::try_from(value.as_u64()?).ok();
     let mut services = Vec::from_iter(services);

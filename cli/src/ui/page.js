@@ -11,7 +11,7 @@ function make(name, text, kind) {
   return element;
 }
 
-// Nodes of a cluster and members of a node differ in their names for the same thing.
+// A cluster's `nodes` and an agent's `members` use different field names for the same data.
 const nodes = (status) =>
   (status.nodes || status.members).map((node) => ({
     name: node.name,
@@ -46,7 +46,7 @@ function showPools(all) {
   }));
 }
 
-// A node knows its sessions. A cluster knows which peers should get routes, and which do.
+// A node's status lists its BGP sessions. A cluster's status lists which peers should get routes, and which do.
 function peers(status) {
   if (status.peers) return status.peers.map(({name, address, state, prefixes, bfd}) =>
     ({name, up: state === "Established", state: `${address}; ${state}, prefixes: ${prefixes}${bfd ? `; BFD ${bfd}` : ""}`}));
@@ -68,7 +68,7 @@ const key = ({namespace, name}) => `${namespace}/${name}`;
 
 const findings = ({health}) => [...health.problems.map(({text}) => text), ...health.degraded.map((text) => `Service ${text}`)];
 
-// A cluster knows which nodes announce an address by BGP, and a node to which peers it does.
+// A cluster's status lists the nodes that announce a VIP by BGP; a node's status lists the peers that get the route.
 function announcers({node, bgp}) {
   const routed = bgp && (!bgp.withheld || bgp.elsewhere);
   const how = bgp?.nodes ? `from ${bgp.nodes.join(", ")}` : bgp?.withheld ? "from other nodes" : `to ${bgp?.announcedTo.join(", ")}`;
@@ -81,7 +81,7 @@ function showServices(status) {
   const text = (service) =>
     [service.namespace, service.name, ...service.addresses.flatMap((a) => [a.ip, announcers(a)])].join(" ").toLowerCase();
   const shown = all.filter((service) => text(service).includes(wanted));
-  // Those that need attention come first. A browser has no use for more rows than somebody reads.
+  // Services that need attention come first, because only 500 rows are shown.
   shown.sort((a, b) => b.needsAttention - a.needsAttention);
   at("services").replaceChildren(...shown.slice(0, 500).map((service) => {
     const row = make("tr");
@@ -137,7 +137,7 @@ function show(status) {
   showPeers(peers(status));
   showPools(status.pools);
   showServices(status);
-  // The first status has no earlier owners to compare with.
+  // The first status has no earlier VIP owners to compare with.
   showMoves(status.services);
   last = status;
 }
@@ -146,7 +146,7 @@ async function look() {
   try {
     const answer = await fetch("status.json");
     const status = await answer.json();
-    // The status is read only while somebody looks, so the first answer has none yet.
+    // The server reads the status only while a browser polls, so the first response has no status yet.
     if (status.waiting) return setTimeout(look, 300);
     show(status);
   } catch {

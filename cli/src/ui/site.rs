@@ -29,7 +29,7 @@ const STATUS_TTL: Duration = Duration::from_secs(10);
 const ELSEWHERE: &str = "The page of ferrolb has a secret path, which changes at each start. Open the whole address that `ferrolb ui` \
                          printed, or that the controller wrote to its log.\n";
 
-/// The page at a secret path.
+/// The web UI, served at a secret path.
 #[derive(Debug)]
 pub(crate) struct Site {
     base: String,
@@ -56,7 +56,7 @@ impl Site {
         Ok((port, format!("http://{at}{}", self.base)))
     }
 
-    /// Keeps the status fresh while browsers ask for it, for ever. `look` reads it, as JSON.
+    /// Refreshes the cached status whenever browsers request it. `look` returns the status as JSON. Never returns.
     pub(crate) async fn follow<F>(&self, look: impl Fn() -> F)
     where
         F: Future<Output = Result<String, Error>>,

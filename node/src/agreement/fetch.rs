@@ -13,23 +13,23 @@ pub(super) struct Fetch {
     from: Name,
     version: Version,
     transfer: u16,
-    /// The local table, to which a received delta is applied.
+    /// The local assignment table, to which a received delta is applied.
     base: Arc<Table>,
-    /// Whether the sender transfers a delta against `base` rather than the whole table.
+    /// Whether the sender transfers a delta against `base` rather than the whole assignment table.
     difference: bool,
     parts: Vec<Option<Vec<u8>>>,
     received: usize,
     total: Option<u32>,
     began: Instant,
     last_asked: Instant,
-    /// The indices of the parts in the last request.
+    /// The indices of the table chunks in the last request.
     asked: std::ops::Range<usize>,
-    /// When the last new part arrived.
+    /// When the last new table chunk arrived.
     last_part: Instant,
 }
 
 impl Fetch {
-    /// Starts the transfer; the request is the first message to send.
+    /// Starts fetching an assignment table. Returns the fetch, and the first request to send.
     pub(super) fn new(
         from: Name,
         version: Version,
@@ -54,23 +54,23 @@ impl Fetch {
         (fetch, ask)
     }
 
-    /// The member that the table is fetched from.
+    /// The member that the assignment table is fetched from.
     pub(super) fn source(&self) -> &Name {
         &self.from
     }
 
-    /// The version of the table being fetched.
+    /// The version of the assignment table being fetched.
     pub(super) fn version(&self) -> &Version {
         &self.version
     }
 
-    /// Whether a part belongs to this transfer.
+    /// Whether a received chunk of an assignment table belongs to this transfer.
     pub(super) fn expects(&self, from: &Name, version: &Version, transfer: u16) -> bool {
         self.from == *from && self.version == *version && self.transfer == transfer
     }
 
     fn ask(&mut self, now: Instant) -> Message {
-        // All parts before the last window have arrived.
+        // All table chunks before the last requested range have arrived.
         let before = self.asked.start;
         let missing = self.parts.iter().skip(before).position(Option::is_none);
         let start = before + missing.unwrap_or(0);
@@ -86,23 +86,24 @@ impl Fetch {
         }
     }
 
-    /// Repeats the request if nothing has arrived for a while.
+    /// Returns the fetch request to retransmit, if no table chunk has arrived for a while.
     pub(super) fn tick(&mut self, timers: Timers, now: Instant) -> Option<Message> {
         let again = timers.again(self.last_part, self.last_asked);
         (now >= again).then(|| self.ask(now))
     }
 
-    /// Whether the other side has delivered nothing for so long that another member should be asked.
+    /// Whether the sending member has delivered no table chunk for so long that another member should be asked.
     pub(super) fn is_stuck(&self, timers: Timers, now: Instant) -> bool {
         let quiet = now.saturating_duration_since(self.last_part);
-        // Require ten parts per second (with unscaled timers), so that a member that trickles parts cannot block fetching from others.
+        // Require ten table chunks per second (with unscaled timers), so that a member that trickles them cannot block fetching from
+        // others.
         let received = u32::try_from(self.received).unwrap_or(u32::MAX);
         let slowest = timers.resend().saturating_mul(received.saturating_add(20));
         quiet >= 20 * timers.resend() || now.saturating_duration_since(self.began) >= slowest
     }
 
-    /// Processes a part. With the last part, returns the whole table (or an error if the bytes are not one); otherwise possibly a
-    /// message.
+    /// Stores one chunk of the assignment table. Returns the decoded table or an error after the last chunk, and otherwise any next
+    /// request.
     pub(super) fn part(
         &mut self,
         (difference, total, index): (bool, u32, u32),
@@ -112,7 +113,8 @@ impl Fetch {
         let size = usize::try_from(total).unwrap_or(usize::MAX);
         let same = |known| known == total && self.difference == difference;
         if self.total.is_some_and(|known| !same(known)) {
-            // The sender now runs a different binary, or is forging the parts.
+            // The assignment table's size or encoding changed mid-transfer: the sender now runs a different binary, or is forging the
+            // chunks.
             return Progress::Done(Err(
                 "the table changed its size while it was sent".to_owned()
             ));
@@ -151,10 +153,10 @@ impl Fetch {
     }
 }
 
-/// The progress of a transfer after one part.
+/// The progress of an assignment table transfer after one chunk.
 pub(super) enum Progress {
-    /// The table is incomplete. Holds the next request, if the current window is complete.
+    /// The assignment table is incomplete. Holds the next request, if the current window is complete.
     Going(Option<Message>),
-    /// The complete table, or the decoding error.
+    /// The complete assignment table, or the decoding error.
     Done(Result<Table, String>),
 }

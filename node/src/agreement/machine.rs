@@ -32,17 +32,17 @@ pub struct Machine {
     peers: Peers,
     server: TableServer,
     fetch: Option<Fetch>,
-    /// The transfer ID of the latest fetch.
+    /// The transfer ID of the latest assignment table fetch.
     transfer: u16,
     timers: Timers,
-    /// When this member last sent a new status, and when it last repeated it.
+    /// When this member last sent a new Paxos status, and when it last repeated it.
     told: Option<(Instant, Instant)>,
     out: Vec<Action>,
 }
 
 impl Machine {
-    /// Starts a member with the state from its disk. `boot` must differ at every start: a random number, or the time. The table that was
-    /// agreed before, [`Machine::agreed`], is in effect from the start.
+    /// Starts a member with the state from its disk. `boot` must differ at every start: a random number, or the time. The assignment table
+    /// that was agreed before, [`Machine::agreed`], is in effect from the start.
     pub fn new(me: Name, boot: u64, saved: Saved) -> Self {
         Self {
             acceptor: Acceptor::new(saved),
@@ -57,7 +57,7 @@ impl Machine {
         }
     }
 
-    /// Stretches the timers by a factor, for slow machines.
+    /// Scales the retransmission timers by `factor`, for slow machines.
     pub fn scale(&mut self, factor: f64) {
         self.timers = Timers::scaled(factor);
     }
@@ -76,7 +76,7 @@ impl Machine {
         self.proposer.leading().is_some()
     }
 
-    /// Whether this node is waiting for a majority to promise its ballot or accept its proposal.
+    /// Whether this node is waiting for a majority to promise its Paxos ballot or accept its proposal.
     fn is_asking(&self) -> bool {
         let is_open = self.held().version != self.agreed().version;
         self.proposer.preparing().is_some() || self.is_leading() && is_open
@@ -92,13 +92,13 @@ impl Machine {
         self.peers.others()
     }
 
-    /// Whether more than half of the known nodes are alive. Otherwise nothing new is agreed on
+    /// Whether more than half of the known nodes are alive. Otherwise no new IP assignments are agreed on
     /// ([`ferrolb_api::reason::Reason::NoMajority`]).
     pub fn has_majority(&self) -> bool {
         self.peers.is_majority(1 + self.others().count())
     }
 
-    /// Whether a majority of the known nodes is alive and can write to disk, which agreeing on a new table requires.
+    /// Whether a majority of the known nodes is alive and can write to disk, which agreeing on a new assignment table requires.
     pub fn can_store(&self) -> bool {
         self.peers.can_store(self.acceptor.yields())
     }
@@ -108,7 +108,7 @@ impl Machine {
         self.peers.yielding()
     }
 
-    /// Processes one event. It never fails: invalid input is reported and ignored.
+    /// Processes one Paxos event, and returns the actions to perform. Never fails: invalid input is reported and ignored.
     pub fn step(&mut self, event: Event, now: Instant) -> Vec<Action> {
         match event {
             Event::View(view) => {
@@ -154,7 +154,8 @@ impl Machine {
             self.elect(true, now);
         }
         if let Some(stuck) = self.fetch.take_if(|f| f.is_stuck(self.timers, now)) {
-            // A member that moved on to another table no longer has this one. If it still claims to have it, other members are asked.
+            // The member may have moved on to a newer assignment table. If it still claims the undelivered version, fetch from other
+            // members.
             if self.peers.claims(stuck.source(), stuck.version()) {
                 self.peers.undelivered(stuck.source(), now);
             }
@@ -210,7 +211,7 @@ impl Machine {
         }
     }
 
-    /// Asks for promises under a ballot that a majority can promise.
+    /// Starts the Paxos prepare phase, under a ballot that a majority can promise.
     fn prepare(&mut self, now: Instant) {
         if self.is_leading() {
             self.out.push(Action::Follow);
@@ -219,12 +220,12 @@ impl Machine {
             .peers
             .round_to_outbid(self.acceptor.state().promised.round);
         if let Some(ballot) = self.proposer.prepare(self.peers.me(), outbid) {
-            // The others see this promise in the status, and recognise the ballot as the sender's.
+            // The other members see this Paxos promise in our status message, and recognise the ballot as the sender's.
             self.acceptor.promise_own(ballot, now);
         }
     }
 
-    /// Once a majority has promised: the version of the newest table among their states.
+    /// The newest assignment table version among the members that promised this node's Paxos ballot. `None` until they are a majority.
     fn base(&self) -> Option<Version> {
         let durable = &self.acceptor.durable().promised;
         let ballot = self
@@ -253,7 +254,7 @@ impl Machine {
         }
     }
 
-    /// Takes the leader's next step if the known states allow it.
+    /// Takes the leader's next Paxos step if the members' reported statuses allow it.
     fn advance(&mut self, now: Instant) {
         if let Some(version) = self.base() {
             if let Some(table) = self.acceptor.state().table(&version).cloned() {
@@ -325,7 +326,7 @@ impl Machine {
             return self.refuse_round(from, status.round(), now);
         }
         self.peers.set_yields(&from, status.yields, now);
-        // The sender's `yields` flag may have changed the leader.
+        // The leader may have changed, because a member that cannot write to disk (`yields`) must not lead.
         self.elect(false, now);
         if self.peers.leads(&from) && status.promised.proposer == from {
             self.acceptor.promise(&status.promised, now);
@@ -350,8 +351,8 @@ impl Machine {
         self.out.push(Action::Refused { from, why });
     }
 
-    /// Catches up with the peers: marks the held table as agreed if a peer reports so, and fetches any newer table. Prefers the leader's
-    /// proposal, then the leader's agreed table, then another member's.
+    /// Catches up with the peers: marks the accepted assignment table as agreed if a peer reports so, and fetches any newer table. Prefers
+    /// the leader's proposal, then the leader's agreed table, then another member's.
     fn learn(&mut self, now: Instant) {
         let held = self.held();
         if held.version > self.agreed().version && self.peers.is_agreed(&held.version) {
@@ -398,7 +399,7 @@ impl Machine {
         }
     }
 
-    /// Handles a fetched table, which may be an agreed table, the leader's proposal, or the base for this node's next proposal.
+    /// Handles a fetched assignment table, which may be an agreed table, the leader's proposal, or the base for this node's next proposal.
     fn receive_table(&mut self, from: &Name, table: Arc<Table>, now: Instant) {
         if self.peers.is_agreed(&table.version) && table.version > self.agreed().version {
             if table.version > self.held().version {
@@ -414,7 +415,7 @@ impl Machine {
         self.learn(now);
     }
 
-    /// Sends this member's status: to all members if it leads or cannot write to disk, otherwise only to the leader.
+    /// Sends this member's Paxos status: to all members if it leads or cannot write to disk, otherwise only to the leader.
     fn tell_all(&mut self, now: Instant) {
         self.told = Some((now, now));
         let to: Vec<Name> = match self.peers.other_leader() {

@@ -14,23 +14,23 @@ pub enum ManifestMessage {
     Digests {
         /// The sender's ferrolb version. Another version may compute another digest for the same object.
         version: String,
-        /// For each bucket, the sum of the digests of its objects.
+        /// For each hash bucket, the sum of the digests of its manifest objects.
         sums: Vec<u32>,
     },
-    /// Asks for the objects of a bucket.
+    /// Asks for the manifest objects in a hash bucket.
     List {
-        /// The index of the requested bucket.
+        /// The index of the requested hash bucket of manifest objects.
         bucket: usize,
         /// How many of the bucket's objects the sender has already received.
         skip: usize,
     },
     /// The answer to `List`, with as many objects as fit into a message.
     Objects {
-        /// The index of the listed bucket.
+        /// The index of the listed hash bucket of manifest objects.
         bucket: usize,
-        /// The current sum of the bucket's digests.
+        /// The current sum of the object digests in the hash bucket.
         sum: u32,
-        /// The `skip` of the request.
+        /// The offset of the first listed object, copied from the `List` request.
         skip: usize,
         /// The kind and name of each object, with its digest.
         objects: Vec<(String, u32)>,

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use super::manifests::ManifestMessage;
 use super::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Version};
 
-/// The maximum size of a message: it fits into an Ethernet frame together with the authentication data and all headers.
+/// The maximum size of an agreement message: it fits into an Ethernet frame together with the authentication data and all headers.
 pub const MAX_MESSAGE_BYTES: usize = 1100;
-/// The table bytes carried by one `Part` message: the space left after the longest header.
+/// The assignment table bytes carried by one `Part` message: the space left after the longest header.
 pub const PART_BYTES: usize = 780;
-/// The maximum number of parts in one request.
+/// The maximum number of assignment table chunks in one `Fetch` request.
 pub const WINDOW: u32 = 32;
 
 #[doc(hidden)]
@@ -21,21 +21,22 @@ pub use crate::compat::{MAX_MESSAGE, PART};
 
 const FORMAT_VERSION: u8 = 2;
 
-/// A member's promised ballot and its accepted and agreed table versions. All are on its disk, except that `agreed` may be newer.
+/// A member's promised Paxos ballot and its accepted and agreed assignment table versions. All are on its disk, except that `agreed` may be
+/// newer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
-    /// The highest ballot promised. If it is the sender's own ballot, it asks the receiver for a promise.
+    /// The highest Paxos ballot promised. If it is the sender's own ballot, it asks the receiver for a promise.
     pub promised: Ballot,
-    /// The version of the newest accepted table. If it has the sender's own ballot, the sender is proposing that table.
+    /// The version of the newest accepted assignment table. If it has the sender's own Paxos ballot, the sender is proposing that table.
     pub held: Version,
-    /// Version of the newest table known to be agreed.
+    /// Version of the newest assignment table known to be agreed.
     pub agreed: Version,
     /// The sender cannot write to its disk, so another member should lead.
     pub yields: bool,
 }
 
 impl Status {
-    /// The highest round in the status's three ballots.
+    /// The highest Paxos round in the status's three ballots.
     pub fn round(&self) -> u64 {
         let rounds = [&self.promised, &self.held.ballot, &self.agreed.ballot].map(|b| b.round);
         rounds.into_iter().max().unwrap_or_default()
@@ -45,34 +46,34 @@ impl Status {
 /// A message of the agreement protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
-    /// The state of the sender.
+    /// The Paxos state of the sender.
     Status(Status),
-    /// Requests up to [`WINDOW`] parts of a table.
+    /// Requests up to [`WINDOW`] chunks of an assignment table.
     Fetch {
-        /// The version of the requested table.
+        /// The version of the requested assignment table.
         version: Version,
-        /// A table version that the sender has. If the receiver has it too, it replies with a delta.
+        /// An assignment table version that the sender has. If the receiver has it too, it replies with a delta.
         have: Version,
         /// An ID that matches the replies to this transfer.
         transfer: u16,
-        /// The index of the first requested part.
+        /// The index of the first requested table chunk.
         first: u32,
-        /// The number of requested parts.
+        /// The number of requested table chunks.
         count: u32,
     },
-    /// One chunk of an encoded table, or of a delta against the receiver's table.
+    /// One chunk of an encoded assignment table, or of a delta against the receiver's table.
     Part {
-        /// The version of the table being transferred.
+        /// The version of the assignment table being transferred.
         version: Version,
         /// The transfer ID from the `Fetch` request.
         transfer: u16,
-        /// Whether the transfer is a delta rather than the whole table.
+        /// Whether the transfer is a delta rather than the whole assignment table.
         difference: bool,
         /// The size of the whole transfer in bytes.
         total: u32,
-        /// The zero-based index of this part.
+        /// The zero-based index of this table chunk.
         index: u32,
-        /// The payload: [`PART_BYTES`] bytes, or fewer in the last part.
+        /// The payload: [`PART_BYTES`] bytes, or fewer in the last table chunk.
         bytes: Vec<u8>,
     },
     /// IPs that the sender found in use on the network, in the format of [`FOUND`](ferrolb_controller::cluster::lease::FOUND).
@@ -84,10 +85,10 @@ pub enum Message {
 /// Why bytes are not a valid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// Too short, too long, or a number out of range.
+    /// The message is too short or too long, or has a number out of range.
     #[error("the message about assignments is cut off, too long, or says something impossible")]
     Content,
-    /// A round or proposal number of `MAX_ROUND` or more.
+    /// A Paxos round or proposal number of `MAX_ROUND` or more.
     #[error("the message about assignments contains {0}, which is higher than any valid number")]
     TooHigh(u64),
     /// An unsupported format version.
@@ -97,7 +98,7 @@ pub enum Malformed {
     Format(u8),
 }
 
-/// The number of parts of a table with this many bytes; at least one.
+/// The number of `Part` messages for an assignment table of `total` bytes; at least one.
 pub fn parts(total: usize) -> u32 {
     u32::try_from(total.div_ceil(PART_BYTES).max(1)).unwrap_or(u32::MAX)
 }
@@ -172,7 +173,7 @@ impl Message {
         }
     }
 
-    /// The highest round or proposal number in the message.
+    /// The highest Paxos round or proposal number in the message.
     fn highest(&self) -> u64 {
         let of = |v: &Version| v.ballot.round.max(v.number);
         match self {

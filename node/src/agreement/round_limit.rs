@@ -19,14 +19,14 @@ use std::time::Instant;
 
 use super::table::MAX_ROUND;
 
-/// The largest increase of the promised round that a member accepts.
+/// The largest increase of the promised Paxos round that a member accepts.
 pub const MAX_ROUND_JUMP: u64 = 1 << 36;
-/// The highest round that a member without saved state accepts.
+/// The highest Paxos round that a member without saved state accepts.
 const MAX_FIRST_ROUND: u64 = 1 << 48;
-/// The growth of the allowance per second, up to [`MAX_ROUND_JUMP`].
+/// How much the permitted Paxos round increase grows back per second, up to [`MAX_ROUND_JUMP`].
 const REFILL_PER_SECOND: u64 = 1 << 20;
 
-/// A token bucket that limits increases of the promised round.
+/// A token bucket that limits increases of the promised Paxos round.
 #[derive(Debug)]
 pub(super) struct RoundLimit {
     left: u64,
@@ -43,7 +43,7 @@ impl Default for RoundLimit {
 }
 
 impl RoundLimit {
-    /// Whether this member, which promised round `promised`, believes that another member is at `round`.
+    /// Whether this member, which promised Paxos round `promised`, believes that another member is at `round`.
     pub(super) fn permits(&self, promised: u64, round: u64, now: Instant) -> bool {
         let left = match promised {
             0 => MAX_FIRST_ROUND,
@@ -52,7 +52,7 @@ impl RoundLimit {
         round < MAX_ROUND && round.saturating_sub(promised) <= left
     }
 
-    /// Subtracts the jump from one promised round to another from the allowance. The very first round is free.
+    /// Subtracts the jump from one promised Paxos round to another from the token bucket. The very first round is free.
     pub(super) fn spend(&mut self, promised: u64, round: u64, now: Instant) {
         if promised > 0 && round > promised {
             self.left = self.left(now).saturating_sub(round - promised);

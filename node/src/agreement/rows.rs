@@ -12,16 +12,16 @@ use ferrolb_controller::assignment::{Assignment, Assignments};
 
 const NODE_PORTS_SUFFIX: &str = ":node-ports";
 
-/// A table row: a key and its assignment, or `None` for a removal.
+/// A table row: a Service key and its IP assignment, or `None` for a removal.
 pub(super) type Row<'a> = (ObjectKey, Option<Cow<'a, Assignment>>);
 
-/// The rows of a whole table.
+/// The rows of a whole assignment table.
 pub(super) fn all(assignments: &Assignments) -> impl Iterator<Item = Row<'_>> {
     let assignments = assignments.iter();
     assignments.flat_map(|(key, given)| between(key, None, Some(given)))
 }
 
-/// The rows that turn one assignment of a Service into another.
+/// The table rows that change a Service's IP assignment from `old` to `new`.
 pub(super) fn between<'a>(
     key: &ObjectKey,
     old: Option<&Assignment>,
@@ -42,7 +42,7 @@ pub(super) fn between<'a>(
     std::iter::once((key.clone(), new.map(Cow::Borrowed))).chain(ports)
 }
 
-/// Applies a row. The error says what is wrong with it.
+/// Applies a table row to `assignments`. The error says why the row is invalid.
 pub(super) fn apply(
     assignments: &mut Assignments,
     key: ObjectKey,

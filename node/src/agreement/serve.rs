@@ -1,4 +1,4 @@
-//! Answers the requests of members that fetch a table.
+//! Answers the requests of members that fetch an assignment table.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use super::message::{Message, PART_BYTES, WINDOW, parts};
 use super::table::{Saved, Version};
 
-/// A cache of the encoded tables and deltas that other members are fetching, by version and base version.
+/// A cache of the encoded assignment tables and deltas that other members are fetching, by version and base version.
 #[derive(Debug, Default)]
 pub(super) struct TableServer(BTreeMap<(Version, Option<Version>), Arc<[u8]>>);
 
 impl TableServer {
-    /// The parts that a [`Message::Fetch`] asks for; none if this member does not have the table.
+    /// The table chunks that a [`Message::Fetch`] asks for; none if this member does not have the table.
     pub(super) fn parts(
         &mut self,
         saved: &Saved,
@@ -42,7 +42,7 @@ impl TableServer {
         (first..end).map(part).collect()
     }
 
-    /// The encoded table `version`, and whether it is a delta against the table `have`.
+    /// The encoded assignment table `version`, and whether it is a delta against the table `have`.
     fn encoded(
         &mut self,
         saved: &Saved,
@@ -50,7 +50,7 @@ impl TableServer {
         have: Version,
     ) -> Option<(Arc<[u8]>, bool)> {
         let table = saved.table(version)?;
-        // Otherwise tables that were proposed but never agreed on would accumulate.
+        // Evict stale encodings, or assignment tables that were proposed but never agreed on would accumulate.
         self.0.retain(|(kept, _), _| saved.table(kept).is_some());
         let base = saved.table(&have);
         let key = (version.clone(), Some(have));

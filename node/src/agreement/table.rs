@@ -1,4 +1,4 @@
-//! The table of assignments with its version, and the state that a member keeps on disk.
+//! The table of IP assignments with its version, and the state that a member keeps on disk.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use super::rows::{self, Row};
 /// The name of a member, which is the name of its Node.
 pub type Name = Arc<str>;
 
-/// The limit on the size of an encoded table: about 50,000 Services.
+/// The limit on the size of an encoded assignment table: about 50,000 Services.
 pub const MAX_TABLE_BYTES: usize = 8 << 20;
 #[doc(hidden)]
 pub use crate::compat::MAX_TABLE;
 
-/// The exclusive upper bound of rounds and proposal numbers, so that incrementing a valid one cannot overflow.
+/// The exclusive upper bound of Paxos rounds and proposal numbers, so that incrementing a valid one cannot overflow.
 pub const MAX_ROUND: u64 = 1 << 62;
 
-/// A Paxos ballot, which entitles one member to propose tables. A ballot is never reused after a restart.
+/// A Paxos ballot, which entitles one member to propose assignment tables. A ballot is never reused after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
-    /// The round number. A higher round supersedes a lower one.
+    /// The Paxos round number. A higher round supersedes a lower one.
     pub round: u64,
-    /// The member that owns the ballot.
+    /// The member that owns the Paxos ballot.
     pub proposer: Name,
     /// The proposer's boot ID, which differs at every start, even if its disk was lost.
     pub boot: u64,
@@ -41,12 +41,12 @@ impl Default for Ballot {
     }
 }
 
-/// The version of a table: the ballot under which it was proposed, and its number within that ballot.
+/// The version of an assignment table: the Paxos ballot under which it was proposed, and its number within that ballot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Version {
-    /// The ballot under which the table was proposed.
+    /// The Paxos ballot under which the assignment table was proposed.
     pub ballot: Ballot,
-    /// The proposal number within the ballot, counted from 1. The initial empty table has 0.
+    /// The proposal number within the Paxos ballot, counted from 1. The initial empty assignment table has 0.
     pub number: u64,
 }
 
@@ -59,12 +59,12 @@ impl fmt::Display for Version {
     }
 }
 
-/// The assignments of all Services.
+/// The IP assignments of all Services.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {
-    /// The version that uniquely identifies this table.
+    /// The version that uniquely identifies this assignment table.
     pub version: Version,
-    /// Assignments by Service.
+    /// IP assignments by Service.
     #[serde(with = "entries")]
     pub assignments: Assignments,
 }
@@ -114,7 +114,7 @@ impl Table {
         }))
     }
 
-    /// Applies a delta from [`Table::difference`] to a copy of this table.
+    /// Applies a delta from [`Table::difference`] to a copy of this assignment table.
     pub fn changed(&self, version: Version, bytes: &[u8]) -> Result<Self, String> {
         let list: Vec<(String, String, Option<Assignment>)> =
             serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
@@ -153,23 +153,23 @@ fn possible(key: &ObjectKey, assignment: &Assignment) -> Result<(), String> {
 /// The agreement state that a member persists on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Saved {
-    /// The highest ballot promised: nothing of a lower one is accepted.
+    /// The highest Paxos ballot promised: no proposal with a lower ballot is accepted.
     pub promised: Ballot,
-    /// The newest table accepted, agreed or not.
+    /// The newest assignment table accepted, agreed or not.
     pub held: Arc<Table>,
-    /// The newest table known to be agreed, which is the one in effect.
+    /// The newest assignment table known to be agreed, which is the one in effect.
     pub agreed: Arc<Table>,
 }
 
 impl Saved {
-    /// The accepted or the agreed table, if either has `version`.
+    /// The accepted or the agreed assignment table, if either has `version`.
     pub(super) fn table(&self, version: &Version) -> Option<&Arc<Table>> {
         [&self.held, &self.agreed]
             .into_iter()
             .find(|table| table.version == *version)
     }
 
-    /// The highest round or proposal number, if it has reached `MAX_ROUND`.
+    /// The highest Paxos round or proposal number, if it has reached `MAX_ROUND`.
     pub fn exhausted(&self) -> Option<u64> {
         let (held, agreed) = (&self.held.version, &self.agreed.version);
         let rounds = [&self.promised, &held.ballot, &agreed.ballot].map(|b| b.round);

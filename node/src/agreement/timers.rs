@@ -9,7 +9,7 @@ const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum factor by which the timers are scaled.
 const MAX_SCALE: f64 = 10.0;
 
-/// The timers of the agreement.
+/// The retransmission timers of the Paxos agreement on IP assignments.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timers(Duration);
 
@@ -29,7 +29,7 @@ impl Timers {
         self.0
     }
 
-    /// How often every member reports its state when nothing changes.
+    /// How often every member reports its Paxos state when nothing changes.
     pub(super) fn digest(self) -> Duration {
         self.0 * 5
     }

@@ -12,14 +12,14 @@ use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, kinds};
 
 #[derive(Debug, Default)]
 pub(crate) struct Readiness {
-    /// The agent has had a usable configuration, or needs none.
+    /// The agent has had a usable BGP configuration, or needs none.
     was_ready: bool,
     objects: BgpObjects,
     /// The labels of this node's Node object.
     labels: Option<Labels>,
-    /// An object that the source could not decode. It may select any node.
+    /// A BGP configuration object that could not be decoded. It may select any node.
     undecoded: Option<Subject>,
-    /// The invalid object that keeps the agent unready.
+    /// The invalid BGP configuration object that keeps the agent unready.
     obstacle: Option<Subject>,
 }
 

@@ -15,12 +15,12 @@ pub enum BuiltIn {
     Enabled,
     /// An administrator has disabled kube-proxy.
     Disabled,
-    /// The node is a k3s or RKE2 worker, which takes the setting from the servers.
+    /// The node is a k3s or RKE2 worker, which takes the kube-proxy setting from the server nodes.
     AsOnServers,
 }
 
 impl BuiltIn {
-    /// The node's setting. `None` if the Node shows no distribution with a built-in kube-proxy.
+    /// The node's built-in kube-proxy setting. `None` if the Node shows no distribution with a built-in kube-proxy.
     pub fn of(node: &DynamicObject) -> Option<Self> {
         if node.labels().contains_key(MICROK8S_LABEL) {
             return Some(Self::Enabled);

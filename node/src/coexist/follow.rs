@@ -1,4 +1,4 @@
-//! Watches the roles record, the workloads and the Nodes on which `--coexist` depends.
+//! Watches the `ferrolb-roles` ConfigMap, the workloads and the Nodes on which `--coexist` depends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration
 /// The watched objects, or why the initial list has not succeeded. After a later failure, the last list is kept.
 pub type Followed<T> = watch::Receiver<Result<Vec<T>, String>>;
 
-/// The fields of the agent's Node that affect its role.
+/// The fields of the agent's Node that affect the agent's `--coexist` role.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OwnNode {
     pub(super) uid: String,
@@ -56,7 +56,8 @@ pub(super) fn speakers(client: &Client, namespace: &str) -> Followed<Workload> {
     follow(api, named(None), Permission::Optional, read)
 }
 
-/// Watches the roles record, which the manifests of earlier releases do not have. After an invalid edit, the previous roles stay.
+/// Watches the `ferrolb-roles` ConfigMap, which the manifests of earlier releases do not have. After an invalid edit, the previous roles
+/// stay.
 pub fn record(client: &Client, namespace: &str) -> Followed<Record> {
     let mut last = None;
     let read = move |object: &DynamicObject| {

@@ -22,11 +22,11 @@ const INHERIT_TIME: Duration = Duration::from_secs(5);
 /// How long a MetalLB speaker may keep running after its DaemonSet was stopped.
 const SPEAKER_EXIT_TIME: Duration = Duration::from_secs(5);
 
-/// The role of one start of the agent. The default is an agent without `--coexist`.
+/// The `--coexist` role with which the agent's components start. The default is an agent without `--coexist`.
 #[derive(Debug, Default)]
 pub(crate) struct Launch {
     pub(crate) role: Option<Role>,
-    /// See [`Role::reason`].
+    /// Why the agent is fully or partly on standby. See [`Role::reason`].
     pub(crate) reason: Option<&'static str>,
     /// The API server's direct address is configured.
     pub(crate) has_server: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Launch {
     /// Whether a MetalLB speaker DaemonSet selects this node.
     pub(crate) has_speaker: Option<watch::Receiver<bool>>,
     pub(crate) inheritance: Option<Inheritance>,
-    /// The agent has just become the proxy, so it removes kube-proxy's rules once it serves.
+    /// The agent has just become the proxy, so it removes kube-proxy's rules after its own first sync.
     pub(crate) replaces_kube_proxy: bool,
 }
 
@@ -54,7 +54,7 @@ impl Launch {
             .is_none_or(|role| role.announces && !role.yields_sessions)
     }
 
-    /// Disables the settings in `args` that the agent's role does not allow.
+    /// Disables the settings in `args` that the agent's `--coexist` role does not allow.
     pub(super) fn restrict(&self, mut args: AgentConfig) -> AgentConfig {
         if self.role.is_some_and(|role| role.proxy == ProxyRole::Other) {
             args.proxy = ProxyMode::None;
@@ -133,7 +133,7 @@ impl Inheritance {
         own.flatten().collect()
     }
 
-    /// Filters the changes for the speaker. Changes to other nodes' Services are deferred for [`INHERIT_TIME`].
+    /// Filters the object changes for the speaker. Changes to other nodes' Services are deferred for [`INHERIT_TIME`].
     pub(crate) fn pass(&mut self, mut changes: Vec<Change>, now: Instant) -> Vec<Change> {
         if now >= *self.until.get_or_insert(now + INHERIT_TIME) {
             changes.splice(..0, std::mem::take(&mut self.deferred));

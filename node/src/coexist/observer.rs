@@ -1,4 +1,4 @@
-//! Collects the inputs to an agent's role: the record, DaemonSets, its Node and the other proxy's health.
+//! Collects the inputs to an agent's `--coexist` role: the `ferrolb-roles` ConfigMap, DaemonSets, its Node and the other proxy's health.
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +16,13 @@ use crate::config::{AgentConfig, ProxyMode};
 use crate::other_proxy::{self, Health};
 use crate::remembered;
 
-/// How often the role is recomputed while it depends on the other proxy's health, or on a failed request.
+/// How often the agent's `--coexist` role is recomputed while it depends on the other proxy's health, or on a failed request.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a fallback proxy waits for kube-proxy to restart. kube-proxy's rules keep forwarding meanwhile.
+/// How long an agent with the role `proxy: fallback` waits for kube-proxy to restart. kube-proxy's rules keep forwarding meanwhile.
 const RESTART_TIME: Duration = Duration::from_secs(30);
 const METALLB_METRICS_PORT: u16 = 7472;
-/// The state file for [`Proxies::is_successor`]. It stores the Node's UID, so it has no effect in the machine's next cluster.
+/// The state file that records that ferrolb may become this node's proxy ([`Proxies::is_successor`]). It stores the Node's UID, so it has
+/// no effect in the machine's next cluster.
 const SUCCESSOR_FILE: &str = "successor.json";
 
 pub(super) struct Observer<'a> {
@@ -38,14 +39,14 @@ pub(super) struct Observer<'a> {
     servers: Option<Followed<BuiltIn>>,
     successor: watch::Sender<Option<String>>,
     last_answer: Option<Instant>,
-    /// False once the kernel was found without ferrolb's rules, until ferrolb is the proxy.
+    /// Whether ferrolb's proxy rules may be in the kernel. Once they are found missing, stays false until ferrolb is the proxy.
     has_own_rules: bool,
     has_speaker: watch::Sender<bool>,
     keeps_foreign: watch::Sender<bool>,
 }
 
 impl<'a> Observer<'a> {
-    /// Starts the watches. `has_server`: the API server's direct address is configured.
+    /// Starts the API watches that decide the agent's `--coexist` role. `has_server`: the API server's direct address is configured.
     pub(super) fn start(
         client: &'a Client,
         args: &'a AgentConfig,
@@ -85,7 +86,7 @@ impl<'a> Observer<'a> {
         self.keeps_foreign.subscribe()
     }
 
-    /// Computes the role that follows `current`. The error names the objects that have not been listed yet.
+    /// Computes the agent's next `--coexist` role after `current`. The error names the objects that have not been listed yet.
     pub(super) async fn role(&mut self, current: Option<Role>) -> Result<Role, String> {
         let node = self.node.borrow().clone()?.pop().unwrap_or_default();
         let record = self.record.borrow().clone()?.pop().unwrap_or_default();
@@ -148,7 +149,7 @@ impl<'a> Observer<'a> {
             self.has_own_rules = current.is_some_and(|role| role != ProxyRole::Other)
                 || self.has_own_rules && other_proxy::has_own_rules().await;
             seen.has_own_rules = self.has_own_rules;
-            // As the proxy, the agent itself responds at the health port.
+            // Skip the health check while ferrolb is the proxy, because the agent itself would respond on kube-proxy's port.
             if current != Some(ProxyRole::Ours) {
                 seen.other = self.other_health(recorded).await;
             }
@@ -167,7 +168,8 @@ impl<'a> Observer<'a> {
         Ok(role)
     }
 
-    /// Updates the stored succession at startup, because the node's proxy may have changed while no agent ran.
+    /// Rechecks at startup whether ferrolb may become the node's proxy (`SUCCESSOR_FILE`), because the proxy may have changed while no
+    /// agent ran.
     async fn verify_succession(&self, node: &OwnNode) -> Result<(), String> {
         if self.has_server
             && node.built_in.is_some()
@@ -234,7 +236,8 @@ impl<'a> Observer<'a> {
             if let Ok(role) = self.role(Some(current)).await
                 && role != current
             {
-                // A restarted agent announces nothing until it has listed all objects, and k3s stops the API server with kube-proxy.
+                // Change roles only while the API server responds. A restarted agent announces nothing until it has listed all objects, and
+                // k3s stops the API server with kube-proxy.
                 if self.client.apiserver_version().await.is_ok() {
                     return role;
                 }

@@ -6,31 +6,31 @@ use std::collections::BTreeMap;
 
 use crate::config::ProxyMode;
 
-/// The name of the record's ConfigMap, in the namespace of ferrolb's workloads.
+/// The name of the ConfigMap that records ferrolb's roles, in the namespace of ferrolb's workloads.
 pub const CONFIG_MAP: &str = "ferrolb-roles";
-/// The key for assigning load-balancer IPs.
+/// The key in the `ferrolb-roles` ConfigMap for who assigns load-balancer IPs.
 pub const ALLOCATION: &str = "allocation";
-/// The key for announcing VIPs.
+/// The key in the `ferrolb-roles` ConfigMap for who announces VIPs.
 pub const ANNOUNCEMENT: &str = "announcement";
-/// The key for the service proxy of all nodes. `proxy.NODE` overrides it.
+/// The key in the `ferrolb-roles` ConfigMap for the service proxy of all nodes. `proxy.NODE` overrides it.
 pub const PROXY: &str = "proxy";
-/// The key for the datapath of all agents with `--proxy auto`. `datapath.NODE` overrides it.
+/// The key in the `ferrolb-roles` ConfigMap for the datapath of all agents with `--proxy auto`. `datapath.NODE` overrides it.
 pub const DATAPATH: &str = "datapath";
 
-/// Who is responsible for a role.
+/// Who is responsible for a role: IP allocation, VIP announcement or the service proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder {
-    /// ferrolb.
+    /// ferrolb has the role.
     Ferrolb,
     /// Another proxy while it responds to health checks, and otherwise ferrolb. This covers the time in which an administrator stops or
-    /// starts a kube-proxy that is no DaemonSet.
+    /// starts a kube-proxy that is not a DaemonSet.
     Fallback,
     /// Another load balancer or proxy.
     Other,
 }
 
 impl Holder {
-    /// The holder's value in the record.
+    /// The holder's value in the `ferrolb-roles` ConfigMap.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ferrolb => "ferrolb",
@@ -40,7 +40,7 @@ impl Holder {
     }
 }
 
-/// The data of the record's ConfigMap. An invalid entry counts as unset.
+/// The data of the `ferrolb-roles` ConfigMap. An invalid entry counts as unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record(pub BTreeMap<String, String>);
 
@@ -67,7 +67,7 @@ impl Record {
         modes.find(|mode| mode.name() == name)
     }
 
-    /// The error message for the first invalid entry.
+    /// The error message for the first invalid entry in the `ferrolb-roles` ConfigMap.
     pub fn mistake(&self) -> Option<String> {
         let (key, value) = self.0.iter().find(|(key, _)| self.get(key).is_none())?;
         let fix = match valid_values(key) {

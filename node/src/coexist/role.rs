@@ -29,7 +29,7 @@ pub(crate) enum ProxyRole {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Role {
     pub(crate) proxy: ProxyRole,
-    /// The recorded datapath, which replaces the choice of `--proxy auto`.
+    /// The datapath from the `ferrolb-roles` ConfigMap, which replaces the choice of `--proxy auto`.
     pub(crate) datapath: Option<ProxyMode>,
     pub(crate) announces: bool,
     /// The agent announces, but leaves BGP to the MetalLB speaker on its node. A router accepts one session per node.
@@ -70,7 +70,8 @@ pub(super) struct Proxies {
     pub(super) is_selected: bool,
     /// The distribution is configured to start kube-proxy on the node.
     pub(super) is_built_in: bool,
-    /// The node has no third proxy: it had none at all, or ferrolb, or a kube-proxy whose removal shows in the API.
+    /// ferrolb may become the proxy, because no third-party proxy such as Cilium runs: the node had no proxy, ferrolb, or a kube-proxy
+    /// whose removal shows in the API.
     pub(super) is_successor: bool,
     pub(super) other: Health,
     pub(super) has_own_rules: bool,
@@ -82,7 +83,7 @@ impl Proxies {
         self.is_selected || self.is_built_in
     }
 
-    /// Whether the role depends on evidence that the node has no third proxy.
+    /// Whether the proxy role depends on evidence that the node has no third-party proxy, such as Cilium.
     pub(super) fn needs_evidence(mut self) -> bool {
         let without = proxy(self);
         self.is_successor = true;
@@ -91,7 +92,7 @@ impl Proxies {
 }
 
 pub(super) fn proxy(seen: Proxies) -> ProxyRole {
-    // Whatever the record says, ferrolb does not compete with a running kube-proxy.
+    // Whatever the `ferrolb-roles` ConfigMap says, ferrolb does not compete with a running kube-proxy.
     let is_free = !seen.is_selected && seen.other == Health::Silent;
     match seen.recorded {
         Some(Holder::Ferrolb) if is_free => ProxyRole::Ours,
@@ -104,8 +105,8 @@ pub(super) fn proxy(seen: Proxies) -> ProxyRole {
 
 /// Whether the agent on a Node with these labels announces VIPs without a recorded role, given MetalLB's speaker DaemonSet.
 pub(super) fn announces(speakers: &Workload, labels: &Labels, announces_now: bool) -> bool {
-    // During a migration both answer ARP and NDP, so that there is no gap. All agents take part, so that hand-back preserves
-    // connections when a MetalLB speaker attracts a VIP to its node.
+    // During a migration both ferrolb and MetalLB answer ARP and NDP, so that there is no gap. All agents take part, so that hand-back
+    // preserves connections when a MetalLB speaker attracts a VIP to its node.
     if speakers.is_migrating() {
         return true;
     }

@@ -108,7 +108,7 @@ async fn supervise(args: &AgentConfig) -> Result<(), Error> {
     }
 }
 
-/// Waits until the role is known. Meanwhile it answers `ferrolb status` with the objects that are still unread.
+/// Waits until the agent's `--coexist` role is known. Meanwhile answers `ferrolb status` with the objects that are still unread.
 async fn first_role(
     observer: &mut Observer<'_>,
     args: &AgentConfig,

@@ -20,7 +20,7 @@ pub const SPEAKER_LABEL: &str = "ferrolb.io/metallb";
 pub const MIGRATING: &str = "ferrolb.io/migrating";
 /// The field of a node affinity with which a migration restricts a workload.
 pub const REQUIRED_AFFINITY: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-/// The prefix of the labels that restrict a workload.
+/// The prefix of the Node labels with which a migration limits where a workload runs.
 const LABEL_PREFIX: &str = "ferrolb.io/";
 /// The kind of a workload that a kubelet starts from a file.
 pub const STATIC_POD: &str = "static Pod";
@@ -119,7 +119,7 @@ pub struct Workload {
     pub images: Vec<String>,
     /// The pod template's `nodeSelector`, and the label that a migration's node affinity requires.
     pub node_selector: Labels,
-    /// The pod template's `affinity`, without that of a migration.
+    /// The pod template's `affinity`, without the node affinity that a migration added.
     pub affinity: Value,
     /// The annotations of the workload itself, not of its pods.
     pub annotations: Labels,

@@ -1,4 +1,4 @@
-//! The released settings and entry points of the agent.
+//! The agent's settings and entry points from earlier releases, kept for API compatibility.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
@@ -21,24 +21,24 @@ use crate::config::{
 };
 use crate::error::Error;
 
-/// The settings of a node.
+/// The settings of an agent.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Directory of YAML files that replaces a cluster's API.
     pub manifests: Option<PathBuf>,
-    /// How to reach a cluster's API, if there is no such directory.
+    /// How to reach the API server, unless `manifests` is set.
     pub access: Access,
     /// The namespace of the cluster's pools.
     pub namespace: String,
     /// Services of this `loadBalancerClass` are served; `None`: Services without one.
     pub class: Option<String>,
-    /// Directory for what must outlive a restart.
+    /// The directory for state that must survive a restart.
     pub state: PathBuf,
     /// The name of this node, if neither the KubeProxyConfiguration nor the host name gives the right one.
     pub node_name: Option<String>,
-    /// The addresses of this node, if neither a member nor a Node object gives them.
+    /// This node's IPs, overriding those from `members` and the Node object.
     pub node_ip: Vec<IpAddr>,
-    /// The known nodes, if they are listed by hand.
+    /// The static member list, as node names and IPs. Empty if members are discovered from objects.
     pub members: Vec<(String, IpAddr)>,
     /// Headless Service over the agents' pods. Its EndpointSlices name the nodes that are members.
     pub agents: Option<ObjectKey>,
@@ -50,27 +50,27 @@ pub struct Config {
     pub service_cidrs: Vec<IpNet>,
     /// File with a KubeProxyConfiguration, which replaces the one in the manifests.
     pub proxy_config: Option<PathBuf>,
-    /// A KubeProxyConfiguration made of flags, if there is no such file.
+    /// A KubeProxyConfiguration built from command-line flags, used unless `proxy_config` is set.
     pub proxy_flags: Option<serde_json::Value>,
-    /// In a cluster and without such a file, inherit the settings of kube-proxy's ConfigMap.
+    /// In a cluster and without `proxy_config`, inherit the settings of kube-proxy's ConfigMap.
     pub inherit: bool,
     /// Announce even if this Node has the label `node.kubernetes.io/exclude-from-external-load-balancers`.
     pub ignore_exclusion: bool,
-    /// What serves the traffic.
+    /// The service proxy mode.
     pub proxy: ProxyMode,
-    /// Which external addresses of Services are served.
+    /// Which `spec.externalIPs` of Services are served.
     pub external_ips: ExternalIps,
-    /// Where to answer over HTTP whether the node is ready; `None`: where the KubeProxyConfiguration says. Port 0: nowhere.
+    /// The bind address for HTTP health checks. `None` uses the KubeProxyConfiguration, and port 0 disables them.
     pub healthz: Option<SocketAddr>,
-    /// Where to show metrics over HTTP; `None`: where the KubeProxyConfiguration says. Port 0: nowhere.
+    /// The bind address for metrics. `None` uses the KubeProxyConfiguration, and port 0 disables them.
     pub metrics: Option<SocketAddr>,
-    /// Where API servers answer, in addition to the one that this node uses. No Service may take these addresses.
+    /// API server endpoints in addition to the one that this node uses. No Service may take these addresses.
     pub protected: Vec<SocketAddr>,
-    /// Ask the LAN who has an address before it is announced for the first time.
+    /// Whether to probe the LAN for a conflicting host before first announcing a VIP.
     pub probes: bool,
-    /// The interfaces that never announce.
+    /// The interfaces on which VIPs are never announced.
     pub exclude: Patterns,
-    /// How often an announcement is repeated.
+    /// The repeat schedule for gratuitous ARP and unsolicited neighbour advertisements.
     pub pace: Pace,
     /// The most ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
@@ -78,36 +78,36 @@ pub struct Config {
     pub bridged_pods: bool,
     /// Endpoints get new connections even if their node cannot be reached.
     pub keep_unreachable_endpoints: bool,
-    /// The forwarding method where neither a Service nor its pool names one.
+    /// The forwarding method (NAT or DSR) where neither a Service nor its pool names one.
     pub forwarding: Forwarding,
-    /// The label selector of the Pods in a cluster whose weights count. `None`: Pods are not watched.
+    /// The label selector of the Pods in a cluster whose `ferrolb.io/weight` annotations apply. `None`: Pods are not watched.
     pub pod_weights: Option<String>,
-    /// The kernel's net sysctls.
+    /// The directory of the kernel's net sysctls.
     pub net_sysctls: PathBuf,
     /// The Unix socket for `ferrolb status`.
     pub socket: PathBuf,
-    /// The group whose members may use the socket, besides root.
+    /// The Unix group whose members may use the status socket, besides root.
     pub socket_group: Option<String>,
-    /// The factor for all timers of failure detection. Above 1, it stretches those of the agreement too.
+    /// The scale factor for all failure detection timers. Values above 1 also scale the standalone agreement's timers.
     pub timer_scale: f64,
     /// How often the kernel's state is compared with the wanted state.
     pub audit: Duration,
-    /// Where the proxy beside this node answers health checks, if this node has no proxy of its own.
+    /// The health check address of the other proxy on this node, such as kube-proxy. Used while ferrolb is not the proxy.
     pub other_proxy: Option<SocketAddr>,
 }
 
-/// The settings of a node that are not in [`Config`], to which no field can be added.
+/// The agent settings that are not in [`Config`], where a new field would break the public API.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// Segments of unknown connections are not sent to the former owners of their address.
+    /// Do not forward TCP segments of unknown connections to the previous owners of their VIP.
     pub no_hand_back: bool,
     /// Connections are not counted in conntrack.
     pub no_accounting: bool,
     /// In a cluster, do only what MetalLB and another proxy do not do.
     pub coexist: bool,
-    /// For how many seconds routers keep the routes of an agent that restarts: at most 4095. `None`: the default.
+    /// For how many seconds BGP routers keep the routes of an agent that restarts: at most 4095. `None`: the default.
     pub bgp_restart_time: Option<u16>,
 }
 
@@ -203,7 +203,7 @@ impl Config {
     }
 }
 
-/// Runs a node until SIGTERM or SIGINT.
+/// Runs the agent until SIGTERM or SIGINT.
 pub fn run(args: &Config) -> Result<(), Error> {
     run_with(args, Options::default())
 }

@@ -1,4 +1,4 @@
-//! The released settings and entry points of `ferrolb control-plane`.
+//! The settings and entry points of `ferrolb control-plane` from earlier releases, kept for API compatibility.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use crate::error::Error;
 use crate::internal::{ControlPlaneConfig, run_control_plane};
 
-/// The settings, which are the same on all members.
+/// The control-plane VIP settings, which are the same on all members.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The address to hold.
+    /// The control-plane VIP.
     pub address: IpAddr,
     /// The port of the API servers.
     pub api_port: u16,
@@ -21,15 +21,15 @@ pub struct Config {
     pub key_file: PathBuf,
     /// The UDP port on which the members communicate.
     pub port: u16,
-    /// The factor for the timers between the members.
+    /// The scale factor for the failure detection timers.
     pub timer_scale: f64,
-    /// Ask the LAN who has the address before it is announced for the first time.
+    /// Whether to probe the LAN for a conflicting host before first announcing the VIP.
     pub probes: bool,
-    /// Folder for the mark of a drain.
+    /// The state directory, which holds the drain marker.
     pub state: PathBuf,
     /// The Unix socket for `ferrolb status`.
     pub socket: PathBuf,
-    /// Where to show metrics. Port 0: nowhere.
+    /// The bind address for metrics. Port 0 disables them.
     pub metrics: SocketAddr,
 }
 
@@ -57,12 +57,12 @@ impl Config {
     }
 }
 
-/// Runs a member until SIGTERM or SIGINT.
+/// Runs `ferrolb control-plane` until SIGTERM or SIGINT.
 pub fn run(config: &Config) -> Result<(), Error> {
     run_with(config, None)
 }
 
-/// Like [`run()`], but probes with the credentials of a kubeconfig instead of the kubelet's.
+/// Like [`run()`], but probes the API server with the credentials of a kubeconfig instead of the kubelet's.
 pub fn run_with(config: &Config, kubeconfig: Option<PathBuf>) -> Result<(), Error> {
     run_control_plane(&config.clone().merge(kubeconfig))
 }

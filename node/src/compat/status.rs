@@ -1,4 +1,4 @@
-//! The released status API, implemented with the internal status model.
+//! The public status API of earlier releases, implemented with the internal status model.
 
 pub mod service;
 #[cfg(test)]
@@ -7,7 +7,7 @@ pub mod view;
 
 use crate::report::model;
 
-/// Services that cannot be used because of a mistake.
+/// The status of Services whose definitions are invalid.
 pub mod unread {
     use ferrolb_api::ObjectKey;
     use ferrolb_api::problem::Problem;

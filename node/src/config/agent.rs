@@ -76,15 +76,15 @@ pub struct AgentConfig {
     pub bridged_pods: bool,
     /// Endpoints get new connections even if their node cannot be reached.
     pub keep_unreachable_endpoints: bool,
-    /// The forwarding method where neither a Service nor its pool names one.
+    /// The forwarding method (NAT or DSR) where neither a Service nor its pool names one.
     pub forwarding: Forwarding,
-    /// The label selector of the Pods in a cluster whose weights count. `None`: Pods are not watched.
+    /// The label selector of the Pods in a cluster whose `ferrolb.io/weight` annotations apply. `None`: Pods are not watched.
     pub pod_weights: Option<String>,
     /// The directory of the kernel's network sysctls.
     pub net_sysctls: PathBuf,
     /// The Unix socket for `ferrolb status`.
     pub socket: PathBuf,
-    /// The group whose members may use the socket, besides root.
+    /// The Unix group whose members may use the status socket, besides root.
     pub socket_group: Option<String>,
     /// The scale factor for all failure detection timers. Values above 1 also scale the standalone agreement's timers.
     pub timer_scale: f64,
@@ -92,13 +92,13 @@ pub struct AgentConfig {
     pub audit: Duration,
     /// The health check address of the other proxy on this node, such as kube-proxy. Used while ferrolb is not the proxy.
     pub other_proxy: Option<SocketAddr>,
-    /// Forward segments of unknown connections to the previous owners of their VIP.
+    /// Forward TCP segments of unknown connections to the previous owners of their VIP.
     pub hand_back: bool,
     /// Count connections in conntrack.
     pub accounting: bool,
     /// In a cluster, stay on standby wherever MetalLB or another proxy is running.
     pub coexist: bool,
-    /// For how many seconds routers keep the routes of a restarting agent: at most 4095.
+    /// For how many seconds BGP routers keep the routes of a restarting agent: at most 4095.
     pub bgp_restart_time: u16,
 }
 

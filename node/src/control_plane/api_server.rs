@@ -22,19 +22,19 @@ use crate::report::model::ApiServerState;
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// The probe timeout, which matches the API server's own timeout for checking etcd.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The VIP does not move to a member whose probe has been pending for longer than this.
+/// The VIP does not move to a member whose API server probe has been pending for longer than this.
 const MAX_PROMPT_DELAY: Duration = Duration::from_millis(300);
-/// How long a failed probe counts against a member that does not hold the VIP.
+/// How long a failed API server probe counts against a member that does not hold the VIP.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
 
 /// The recent results of probing the local API server. Pure.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Answers {
-    /// The results within [`RECOVERY_TIME`], oldest first.
+    /// The API server probe results within [`RECOVERY_TIME`], oldest first.
     recent: VecDeque<(Instant, ApiServerState)>,
-    /// Why the latest probe failed.
+    /// Why the latest API server probe failed.
     failure: Option<String>,
-    /// When the pending probe began.
+    /// When the pending API server probe began.
     asked: Option<Instant>,
 }
 
@@ -50,7 +50,7 @@ impl Answers {
         self.asked = None;
     }
 
-    /// The result of the latest probe, if one has ended.
+    /// The result of the latest API server probe, if one has ended.
     pub(super) fn last(&self) -> Option<ApiServerState> {
         Some(self.recent.back()?.1)
     }
@@ -59,7 +59,7 @@ impl Answers {
         self.failure.as_deref()
     }
 
-    /// The worst recent state, which ranks a member that does not hold the VIP. An overdue probe counts as unready.
+    /// The worst recent API server state, which ranks a member that does not hold the VIP. An overdue probe counts as unready.
     pub(super) fn worst(&self, now: Instant) -> Option<ApiServerState> {
         let worst = self.recent.iter().map(|(_, state)| *state).min()?;
         let is_late = self.asked.is_some_and(|at| now > at + MAX_PROMPT_DELAY);
@@ -92,7 +92,7 @@ pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), St
 
 /// Probes the API server and the extra ports until the receiver is dropped.
 pub(super) fn watch(config: &ControlPlaneConfig, mut login: Login) -> watch::Receiver<Answers> {
-    // Assume that a server that answers on loopback listens on all addresses, including the VIP.
+    // Assume that an API server that answers on loopback listens on all addresses, including the VIP.
     let host = if config.address.is_ipv4() {
         Ipv4Addr::LOCALHOST.to_smolstr()
     } else {

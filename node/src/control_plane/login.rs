@@ -36,7 +36,8 @@ pub(super) fn state(answer: &Result<(), Failure>) -> ApiServerState {
 
 pub(super) struct Login {
     kubeconfig: Option<PathBuf>,
-    /// The credentials of the last probe, if it passed. After a failure the files are read again, as they may have been renewed.
+    /// The credentials of the last API server probe, if it passed. After a failure the credential files are read again, as they may have
+    /// been renewed.
     accepted: Option<Credentials>,
 }
 

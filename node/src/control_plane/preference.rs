@@ -14,7 +14,7 @@ use crate::report::model::ApiServerState;
 
 /// The first octet of a [`Report`]. A later version may append octets.
 const REPORT_VERSION: u8 = 1;
-/// The states, indexed by their encoding in a [`Report`].
+/// The API server states, indexed by their encoding in a [`Report`].
 pub(super) const STATES: [ApiServerState; 4] = [
     ApiServerState::Down,
     ApiServerState::Unready,
@@ -27,12 +27,12 @@ pub(super) const STATES: [ApiServerState; 4] = [
 pub(super) struct Report {
     /// The latest probe result for the member's API server.
     pub(super) state: ApiServerState,
-    /// The state by which the member is ranked: the latest for the holder, and the worst recent one for others.
+    /// The API server state by which the member is ranked: the latest for the VIP's holder, and the worst recent one for others.
     pub(super) rank: ApiServerState,
     pub(super) is_drained: bool,
 }
 
-/// The latest report of each member.
+/// The latest API server health report of each member.
 pub(super) type Reports = BTreeMap<String, Report>;
 
 impl Report {

@@ -29,11 +29,12 @@ use crate::socket::{StatusRequest, StatusSocket};
 use crate::tasks::Tasks;
 use crate::{key_file, orders, thread};
 
-/// How often a member resends its report, in case a datagram was lost or another member restarted.
+/// How often a member resends its API server health report, in case a datagram was lost or another member restarted.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
-/// A report's lifetime, longer than a slow member may be silent. It is counted in ticks, so a pause of this member expires none.
+/// A health report's lifetime in `REPORT_INTERVAL` ticks, longer than a slow member may be silent. Counting ticks means that a pause of
+/// this process expires no report.
 const REPORT_LIFETIME: f64 = 24.0;
-/// How long another member must rank higher before the VIP moves. Covers two reports from each member.
+/// How long another member must rank higher before the control-plane VIP moves. Covers two health reports from each member.
 const MOVE_DELAY: Duration = Duration::from_millis(600);
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a member that stops waits for its threads.
@@ -48,13 +49,13 @@ struct Member<'a> {
     answers: watch::Receiver<Answers>,
     orders: watch::Receiver<Orders>,
     reports: Reports,
-    /// For how many intervals each other member has not reported.
+    /// The age of each other member's latest health report, in `REPORT_INTERVAL` ticks.
     ages: BTreeMap<String, u32>,
     key_problem: watch::Receiver<Option<Problem>>,
     metrics: Metrics,
 }
 
-/// Runs a member until SIGTERM or SIGINT.
+/// Runs `ferrolb control-plane` until SIGTERM or SIGINT.
 pub fn run_control_plane(config: &ControlPlaneConfig) -> Result<(), Error> {
     config.check()?;
     let in_use = |error| match error {
@@ -136,7 +137,7 @@ async fn run(config: &ControlPlaneConfig) -> Result<(), Error> {
 }
 
 fn answer(request: StatusRequest, status: &NodeStatus) {
-    // The client may have disconnected.
+    // The `ferrolb status` client may have disconnected.
     let _ = request.send(serde_json::to_vec(status).unwrap_or_default().into());
 }
 
@@ -209,7 +210,7 @@ impl<'a> Member<'a> {
             .members
             .iter()
             .map(|(name, ip)| (name.clone(), Some(*ip)));
-        // `wiring.orders` stays unconnected, because the reports carry a drain.
+        // `wiring.orders` stays unconnected, because the members' health reports carry the drain state.
         let mut speaker = parts::speaker(settings, wiring, members.collect(), tasks)?;
         speaker.changes.put(objects(address));
         Ok(Self {
@@ -238,14 +239,14 @@ impl<'a> Member<'a> {
         self.report(false);
     }
 
-    /// Sends this member's report to the others, if it is due or has changed.
+    /// Sends this member's API server health report to the other members, if the report is due or has changed.
     fn report(&mut self, is_due: bool) {
         self.speaker.changes.flush();
         let answers = self.answers.borrow().clone();
         let Some((state, worst)) = answers.last().zip(answers.worst(Instant::now())) else {
             return;
         };
-        // After a restart, this member may be the holder without knowing it yet.
+        // After a restart, this member may hold the control-plane VIP without knowing it yet.
         let may_hold = self.holder().is_none_or(|holder| holder == self.me);
         let report = Report {
             state,
@@ -268,7 +269,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Drops old reports, so that their members rank last. A restarting member keeps its report, as it keeps the VIP.
+    /// Drops old API server health reports, so that their members rank last. A restarting member keeps its report, as it keeps the VIP.
     fn expire_reports(&mut self) {
         let lifetime = REPORT_LIFETIME * self.config.timer_scale.max(1.0);
         let members = self.speaker.snapshot.borrow().members.clone();
@@ -284,7 +285,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Stores a member's report, and updates the speaker's preferences. Returns whether the report has changed.
+    /// Stores a member's API server health report, and updates the speaker's preferred nodes. Returns true if the report has changed.
     fn set_report(&mut self, member: &str, report: Report) -> bool {
         let before = self.reports.insert(member.to_owned(), report);
         if before.map(|before| before.state) != Some(report.state) {
@@ -301,7 +302,7 @@ impl<'a> Member<'a> {
         let Some(address) = &self.address else {
             return status::starting(self.me, self.config.address, Vec::new());
         };
-        // The speaker has to wait while its snapshot is borrowed.
+        // Clone the snapshot, because the speaker blocks while it is borrowed.
         let speaker = self.speaker.snapshot.borrow().clone();
         let mut status = status::status(
             self.me,

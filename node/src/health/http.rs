@@ -38,7 +38,7 @@ pub(super) struct NodeHealth {
     pub(super) well: bool,
     /// Whether load balancers should send new connections here. False once the Node is being deleted or is gone.
     pub(super) eligible: bool,
-    /// When the node's loop last ran.
+    /// When the agent's main loop last ran.
     pub(super) seen: (Instant, Timestamp),
 }
 
@@ -48,7 +48,7 @@ fn node_reply(health: NodeHealth, path: &str, (now, time): (Instant, Timestamp))
     // While the main loop is alive, `lastUpdated` is the current time.
     let last = if lives { time } else { last };
     let body = |eligible: &str, healthy: bool| {
-        // One loop serves both families.
+        // IPv4 and IPv6 report the same health, because one loop serves both.
         let family = format!(r#"{{"lastUpdated":"{last}","healthy":{healthy}}}"#);
         format!(
             r#"{{"lastUpdated":"{last}","currentTime":"{time}",{eligible}"healthy":{healthy},"status":{{"IPv4":{family},"IPv6":{family}}}}}"#

@@ -46,13 +46,13 @@ impl PortIndex {
         before.into_iter().chain(health).map(|h| h.port).collect()
     }
 
-    /// The Service for which a port answers, and its health. If several Services have the port, the first by name.
+    /// The Service for which a health check node port answers, and its health. If several Services have the port, the first by name.
     pub(super) fn answer(&self, port: u16) -> Option<(&ObjectKey, Health)> {
         let key = self.ports.get(&port)?.first()?;
         Some((key, *self.services.get(key)?))
     }
 
-    /// The port conflicts, each as the losing Service, the port, and the Service that has the port.
+    /// The `healthCheckNodePort` conflicts, each as the losing Service, the port, and the Service that has the port.
     pub(super) fn second(&self) -> impl Iterator<Item = (&ObjectKey, u16, &ObjectKey)> {
         let shared = self.ports.iter().filter(|(_, keys)| keys.len() > 1);
         shared.flat_map(|(port, keys)| {

@@ -33,8 +33,8 @@ use crate::http::{Connections, Port, as_kube_proxy};
 /// The delay between attempts to bind a health check port.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Health check listeners may use one in this many file descriptors. Each may hold a second for a connection that waits for a slot, and as
-/// many again go to active connections.
+/// Health check listeners may use one in this many file descriptors. Each listener may hold a second descriptor for a connection that waits
+/// at the connection limit, and as many again go to active connections.
 const OPEN_FILES_PER_PORT: usize = 8;
 /// The maximum number of connections across all Services' health check ports.
 const MAX_CONNECTIONS: usize = 1024;
@@ -99,14 +99,14 @@ pub(crate) struct HealthServer {
     /// The maximum number of listening sockets for Service health checks.
     room: usize,
     connections: Connections,
-    /// The cause and fix for each port that could not be opened.
+    /// The cause and fix for each health check port that could not be opened.
     failed: BTreeMap<u16, String>,
     /// The node's `/healthz` addresses, each with its listener or bind error.
     node: Vec<(SocketAddr, Result<OpenPort, String>)>,
     /// The Node object of this node is being deleted, or is gone.
     leaves: bool,
     health_checks: HealthCheckCounters,
-    /// When to try again to open the ports that failed.
+    /// When to retry binding the health check ports that failed.
     next: Option<Instant>,
 }
 
@@ -131,8 +131,8 @@ impl Default for HealthServer {
 }
 
 impl HealthServer {
-    /// Creates a server with the node's `/healthz` and `/livez` at `address`. The node counts as unhealthy until [`HealthServer::node`]
-    /// says otherwise.
+    /// Creates a health check server with the node's `/healthz` and `/livez` at `address`. The node counts as unhealthy until
+    /// [`HealthServer::node`] says otherwise.
     pub(crate) fn at(address: Option<SocketAddr>) -> Self {
         let mut server = Self::default();
         if let Some(address) = address {
@@ -216,7 +216,7 @@ impl HealthServer {
         }
     }
 
-    /// Opens or closes a port, or changes its answer.
+    /// Opens or closes a health check node port, or updates its response.
     fn renew(&mut self, port: u16) {
         let Some((service, health)) = self.index.answer(port) else {
             self.served.remove(&port);
@@ -248,7 +248,7 @@ impl HealthServer {
         }
     }
 
-    /// Tries again from time to time to open the ports that failed.
+    /// Retries binding the failed health check ports, at most once per `BIND_RETRY_INTERVAL`.
     pub(crate) fn retry_bind(&mut self, now: Instant) {
         if self.next.is_some_and(|next| now < next) {
             return;

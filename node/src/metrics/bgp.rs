@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::sync::watch;
 
-/// One metric of a peer: name, help, and how to get its value.
+/// One metric of a BGP peer: name, help, and how to get its value.
 type OfPeer = (&'static str, &'static str, fn(&PeerStatus) -> Option<u64>);
 
 const OF_PEERS: [OfPeer; 4] = [
@@ -43,7 +43,7 @@ impl Collector for Sessions {
         let peers = self.0.borrow().peers.clone();
         for (name, help, value) in OF_PEERS {
             let mut lines = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            // Peers that differ only in their source IP have the same label, so export the lowest value.
+            // BGP peers that differ only in their source IP have the same label, so export the lowest value.
             let mut values = Vec::from_iter(
                 peers
                     .iter()

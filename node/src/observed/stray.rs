@@ -19,17 +19,17 @@ use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 use ferrolb_controller::state::State;
 
-/// The filtered copies of the Services that have a stray VIP, as passed to the proxy and the speaker.
+/// The filtered copies of the Services that have a VIP outside all pools, as passed to the proxy and the speaker.
 #[derive(Debug, Default)]
 pub(super) struct StrayAddresses {
     passed: BTreeMap<ObjectKey, Arc<Service>>,
 }
 
-/// The previously delivered versions of the Services in a batch. `None` for the first batch.
+/// The versions of the changed Services that the proxy and the speaker last received. `None` for the initial list.
 pub(super) type PreviousServices = Option<BTreeMap<ObjectKey, Arc<Service>>>;
 
 impl StrayAddresses {
-    /// Returns `service` without its withheld VIPs.
+    /// Returns `service` without the VIPs that are withheld because they are in no pool.
     pub(super) fn seen<'a>(&'a self, service: &'a Arc<Service>) -> &'a Arc<Service> {
         self.passed.get(&service.key).unwrap_or(service)
     }
@@ -44,8 +44,8 @@ impl StrayAddresses {
         Some(seen.collect())
     }
 
-    /// Removes stray VIPs from `changes`, which must already be applied to `state`. Adds updates for Services whose withheld VIP is now in
-    /// a pool.
+    /// Removes VIPs outside all pools from `changes`, which must already be applied to `state`. Adds updates for Services whose withheld
+    /// VIP is now in a pool.
     pub(super) fn sift(
         &mut self,
         state: &State,

@@ -13,9 +13,9 @@ use crate::report::model::ServiceStatus;
 pub(crate) struct StatusChanges<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
-    /// This node's view of the others has settled.
+    /// Whether this agent has learnt each VIP's owner since it started.
     pub(crate) settled: bool,
-    /// Whether this node is the elected member, which reports cluster-wide problems.
+    /// Whether this node is the elected leader, which reports cluster-wide problems.
     pub(crate) elected: bool,
     /// Services whose status changed, and Services that are gone.
     pub(crate) changed: &'a Delta<ObjectKey, Arc<ServiceStatus>>,

@@ -12,7 +12,7 @@ use crate::report::wording::{grouped, names};
 
 const MAX_NAMED_NODES: usize = 4;
 
-/// Annotations by name. `None` removes one.
+/// Lease annotations by name. `None` removes one.
 pub(crate) type Annotations = BTreeMap<&'static str, Option<String>>;
 
 /// The Lease annotations for an agent's problems. The CLI of version 0.2 reads only `PROBLEMS` and `OBSERVATIONS`.
@@ -24,10 +24,10 @@ pub(super) fn write_report(all: &[Problem], speaker: &Snapshot) -> Annotations {
     ])
 }
 
-/// The problems in the annotations of a Lease of any version.
+/// The problems in the annotations of a Lease written by any ferrolb version.
 pub fn read_report(annotations: &BTreeMap<String, String>) -> Vec<ReportedProblem> {
     let value = |name| annotations.get(name).map_or("", String::as_str);
-    // After a rollback, an older agent renews the Lease without removing its successor's report.
+    // After a rollback, an older agent renews the Lease without removing the newer version's `REPORT` annotation.
     let version = value(ferrolb_controller::cluster::lease::VERSION);
     if !version.starts_with("0.1.") && !version.starts_with("0.2.") && !value(REPORT).is_empty() {
         return decode_report(value(REPORT));
@@ -48,7 +48,7 @@ pub fn attribute<'a>(
         {
             of.clear();
         }
-        // A loss is one node's measurement, which `explain` replaces with that node's newer answer.
+        // Do not merge lost-connection problems. Each is one node's measurement, which `explain` replaces with that node's newer answer.
         let measured_by = node.filter(|_| problem.kind == kinds::LOST_CONNECTIONS);
         ((problem, measured_by), node)
     });

@@ -34,7 +34,7 @@ use self::lease_report::{Annotations, write_report};
 use crate::report::cache::Entries;
 use crate::report::model::ServiceStatus;
 
-/// The minimum interval between two status reports.
+/// The minimum interval between two updates of events and announcement status objects.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node collects its problems for its Lease.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(2);
@@ -77,9 +77,9 @@ pub(crate) struct StatusPublisher {
     reporter: Reporter,
     /// The API writers. `None` in standalone mode.
     api: Option<ToApi>,
-    /// Whether any status may have changed since the last report.
+    /// Whether any Service's status may have changed since it was last published.
     touched: bool,
-    /// Services whose status changed since the last report.
+    /// Services whose status changed since it was last published.
     changed: Delta<ObjectKey, Arc<ServiceStatus>>,
     next: Instant,
     /// When the problems for the Lease are collected next.
@@ -103,28 +103,28 @@ impl StatusPublisher {
         }
     }
 
-    /// Schedules a report, because a status may have changed.
+    /// Schedules publishing of events and status objects, because a Service's status may have changed.
     pub(crate) fn touch(&mut self) {
         self.touched = true;
     }
 
-    /// Whether any status may have changed since the last report.
+    /// Whether any Service's status may have changed since it was last published.
     pub(crate) fn is_touched(&self) -> bool {
         self.touched
     }
 
-    /// Records the changed and deleted Services for the next report.
+    /// Records the changed and deleted Services so that their events and status objects are published next time.
     pub(crate) fn note(&mut self, changed: Delta<ObjectKey, Arc<ServiceStatus>>) {
         self.touched |= !changed.is_empty();
         self.changed.extend(changed);
     }
 
-    /// Briefly delays the next report, so that the speaker can first announce the VIPs that a starting proxy has programmed.
+    /// Briefly delays publishing Service statuses, so that the speaker can first announce the VIPs that a starting proxy has programmed.
     pub(crate) fn postpone(&mut self, now: Instant) {
         self.next = now + MIN_REPORT_INTERVAL / 2;
     }
 
-    /// Whether a report is due.
+    /// Whether events or status objects are due to be published.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         let announcements = self.api.as_ref().and_then(|api| api.announcements.due());
         let due = [self.reporter.due(), announcements];
@@ -135,7 +135,7 @@ impl StatusPublisher {
         self.api.as_ref()?.lease.as_ref()
     }
 
-    /// Whether [`Self::update_lease`] is due.
+    /// Whether the problems in the node's Lease are due for an update by [`Self::update_lease`].
     pub(crate) fn is_lease_due(&self, now: Instant) -> bool {
         self.lease().is_some() && now >= self.next_lease
     }
@@ -162,7 +162,7 @@ impl StatusPublisher {
         }
     }
 
-    /// Publishes the changes since the last report. `owner` is the UID of this node's Node object.
+    /// Publishes the pending Service status changes as events and status objects. `owner` is the UID of this node's Node object.
     pub(crate) fn report(
         &mut self,
         node: NodeRole<'_>,
@@ -187,7 +187,7 @@ impl StatusPublisher {
         let Some(api) = &mut self.api else { return };
         api.publisher.send(events, |key| uid(entries, key));
         let wanted = api.announcements.wanted(news, now);
-        // Until its view of the members has settled, a node cannot claim that it announces nothing.
+        // Until it has learnt each VIP's owner, a node cannot claim that it announces nothing.
         if node.settled {
             api.writer.want(wanted, owner);
         }
@@ -199,14 +199,14 @@ impl StatusPublisher {
     }
 }
 
-/// The state of this node that determines which reports it publishes.
+/// The state of this node that determines which events and status objects it publishes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NodeRole<'a> {
     /// The name of this node.
     pub(crate) me: &'a str,
-    /// This node's view of the others has settled.
+    /// Whether this agent has learnt each VIP's owner since it started.
     pub(crate) settled: bool,
-    /// Whether this node is the elected member, which reports cluster-wide problems.
+    /// Whether this node is the elected leader, which reports cluster-wide problems.
     pub(crate) elected: bool,
     /// Whether BGP is running and has reported a status for every VIP.
     pub(crate) has_routes: bool,

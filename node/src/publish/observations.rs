@@ -13,9 +13,9 @@ pub use crate::compat::status::observations::parse;
 /// message.
 pub const OBSERVATIONS: &str = "ferrolb.io/observations";
 
-/// The maximum number of Services in the annotation for each kind of problem.
+/// The maximum number of Services in the `OBSERVATIONS` Lease annotation for each kind of problem.
 const MAX_SERVICES: usize = 10;
-/// The maximum number of items written to or read from the annotation.
+/// The maximum number of items written to or read from the `OBSERVATIONS` Lease annotation.
 const MAX_OBSERVATIONS: usize = 32;
 
 /// Encodes the relevant `problems` as the `OBSERVATIONS` annotation. `None` if there are none.

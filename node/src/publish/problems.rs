@@ -12,9 +12,9 @@ use crate::report::speaker_problem;
 /// The key of the Lease annotation that holds the speaker's problems as a JSON list.
 pub const PROBLEMS: &str = "ferrolb.io/problems";
 
-/// How many problems of a node are written and shown.
+/// The maximum number of problems written to or read from the `PROBLEMS` Lease annotation.
 const MAX_PROBLEMS: usize = 8;
-/// How many members a problem names.
+/// The maximum number of member nodes named in one problem.
 const MAX_NAMED_MEMBERS: usize = 5;
 
 /// Encodes the speaker's problems as the `PROBLEMS` annotation. `None` if there are none.

@@ -33,7 +33,7 @@ use super::unrouted;
 use super::{absence, no_endpoints};
 use crate::authority::Allocation;
 
-/// One Service in the cache.
+/// One Service in the status cache.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Entry {
     /// The Service with its addresses, as the status shows it.
@@ -46,9 +46,10 @@ pub(crate) struct Entry {
 /// The nodes on which the proxy refuses part of a Service's spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// On every node.
+    /// Every node's proxy refuses the request.
     Everywhere,
-    /// On this node only: it has the IP on an interface, so no other node serves it, or its kernel is missing a feature.
+    /// Only this node's proxy refuses the request: the node has the IP on an interface, so no other node serves it, or its kernel is
+    /// missing a feature.
     Here,
 }
 
@@ -62,13 +63,14 @@ pub(crate) struct StatusCache {
     agents: Option<ObjectKey>,
     /// The Nodes that are NotReady.
     unready_nodes: BTreeSet<String>,
-    /// The settings without effect. Finding them visits every Service, so the result is kept until an object changes.
+    /// The settings that have no effect with `--proxy none`. Finding them visits every Service, so the result is kept until an object
+    /// changes.
     no_effect: OnceLock<Vec<Problem>>,
     /// The name of this node.
     me: String,
     /// The InternalIPs and ExternalIPs of this node's Node object.
     own: Vec<IpAddr>,
-    /// Whether this node has a proxy, which programs the addresses.
+    /// Whether ferrolb is this node's service proxy.
     has_proxy: bool,
     /// There is a KubeProxyConfiguration.
     configured: bool,
@@ -117,14 +119,14 @@ impl StatusCache {
         Self { agents, ..self }
     }
 
-    /// The cause of each member's silence, where the API shows one.
+    /// Why each unresponsive member is down, by node name, where the API shows a cause.
     pub(super) fn absences<'a>(&'a self, members: &'a [Member]) -> BTreeMap<&'a str, &'static str> {
         let slices = self.agents.iter().flat_map(|key| self.slices.of(key));
         let pods = slices.flat_map(|slice| &slice.endpoints);
         absence::causes(&self.me, members, &self.unready_nodes, pods)
     }
 
-    /// The settings without effect. `find` runs only after an object has changed.
+    /// The settings that have no effect with `--proxy none`. `find` runs only after an object has changed.
     pub(super) fn no_effect(&self, find: fn(&Self) -> Vec<Problem>) -> &[Problem] {
         self.no_effect.get_or_init(|| find(self))
     }
@@ -230,8 +232,8 @@ impl StatusCache {
         concerned.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Records the source's problems. An unreadable advertisement can explain an unannounced VIP, and an unreadable EndpointSlice a Service
-    /// without endpoints.
+    /// Records the problems with input objects. An unreadable advertisement can explain an unannounced VIP, and an unreadable EndpointSlice
+    /// a Service without endpoints.
     pub(crate) fn problems(&mut self, problems: &[Problem]) {
         let lost = problems.iter().filter(|p| {
             matches!(
@@ -582,7 +584,7 @@ impl StatusCache {
         {
             return Refused::Here;
         }
-        // These reasons do not depend on which node has the IP.
+        // These refusal reasons do not depend on which node has the IP.
         let general = matches!(reason, Reason::ExternalIpsOff | Reason::OverLimit);
         let servers = proxied.ports.iter().flat_map(|port| &port.servers);
         let mut refused = servers.filter(|s| s.refused == Some(reason));

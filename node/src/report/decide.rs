@@ -33,9 +33,9 @@ pub enum Programmed {
 /// A request of a Service that a proxy or the controller refuses.
 #[derive(Debug, Clone)]
 pub struct Refusal {
-    /// The cause in one word.
+    /// The cause of the refusal in one word.
     pub reason: Reason,
-    /// The cause and the fix.
+    /// A message with the cause of the refusal and the fix.
     pub message: String,
 }
 
@@ -45,13 +45,13 @@ pub struct ServiceFacts<'a> {
     pub allocation: &'a Allocation,
     /// The load-balancer IPs and their announcers.
     pub vips: Vec<AddressStatus>,
-    /// Whether the Service is in the kernel.
+    /// Whether the Service is programmed in the kernel.
     pub programmed: Programmed,
     /// The Service's endpoint counts.
     pub endpoints: EndpointCount,
     /// All EndpointSlices, or `None` if the nodes of the endpoints are unknown.
     pub slices: Option<&'a EndpointIndex>,
-    /// The first refused request.
+    /// The first of the Service's requests that the proxy or the controller refuses.
     pub refusal: Option<Refusal>,
 }
 
@@ -80,7 +80,7 @@ pub fn decide(
         }
     }
     if let Some(refusal) = facts.refusal {
-        // If no node announces a VIP that the proxy excludes, the refusal names the cause.
+        // If no node announces a VIP that the proxy excludes, the proxy's refusal names the cause.
         let is_cause = facts.programmed == Programmed::Yes
             && [reason, refusal.reason] == [Reason::NotProgrammed; 2];
         if state == ServiceState::Serving || is_cause {
@@ -118,7 +118,7 @@ fn unasked(ip: &IpAddr) -> ExternalIpStatus {
     }
 }
 
-/// Why clients of a port are refused although endpoints are ready.
+/// Why clients of the Service port at `index` are refused although endpoints are ready.
 fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
     const MATCH_PORTS: &str =
         "Give the ports of the endpoints and of the Service the same name and protocol";
@@ -172,7 +172,7 @@ fn left(view: &Service, without: bool) -> String {
     }
 }
 
-/// Why a Service without a ready endpoint has none.
+/// The status message that explains why a Service has no ready endpoint.
 fn unserved(view: &Service, endpoints: u32, hint: impl FnOnce() -> Option<String>) -> String {
     if let Some(hint) = (endpoints == 0).then(hint).flatten() {
         return format!("connections are refused, because it has no usable endpoint. {hint}");
@@ -238,7 +238,7 @@ fn first_fault(
         let text = "its addresses are not in this node's kernel yet. If this lasts, see the problems of this node".to_owned();
         return (ServiceState::Pending, Reason::NotProgrammed, text);
     }
-    // Another load balancer announces the addresses of another class, but this node programs them too.
+    // Another load balancer announces the VIPs of another `loadBalancerClass`, but this node programs them too.
     let vips = match allocation.reason {
         Reason::OtherClass if vips.is_empty() => {
             return (ServiceState::Pending, Reason::OtherClass, left(view, true));

@@ -14,7 +14,7 @@ fn number(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// Counts the endpoints that a Service has and uses; local are those on `me`.
+/// Counts the endpoints that a Service has and uses. Endpoints on the node `me` are local.
 pub fn count(
     slices: &EndpointIndex,
     key: &ObjectKey,

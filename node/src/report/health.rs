@@ -32,7 +32,7 @@ pub struct Finding {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceHealth {
-    /// The Service's state, or `Losing`.
+    /// The Service's state, or `Losing` if its new connections are failing.
     pub state: String,
     /// The reason for `state`.
     pub reason: String,
@@ -42,7 +42,7 @@ pub struct ServiceHealth {
     pub details: Vec<String>,
 }
 
-/// The assessment of a status. Each cause appears once.
+/// The health summary of a node's or a cluster's status. Each cause appears once.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Health {
@@ -50,7 +50,7 @@ pub struct Health {
     pub services: Vec<ServiceHealth>,
     /// The nodes whose agents are missing.
     pub absent_nodes: Vec<String>,
-    /// Missing agents first, then the problems.
+    /// The findings to show: missing agents first, then the other problems.
     pub problems: Vec<Finding>,
     /// Messages about degraded Services, except those already in `problems`.
     pub degraded: Vec<String>,
@@ -112,7 +112,7 @@ impl Health {
         health
     }
 
-    /// Everything that needs attention. The status is healthy if there is nothing.
+    /// All problems and degraded Services. Empty if the node or cluster is healthy.
     pub fn findings(&self) -> impl Iterator<Item = Finding> {
         let degraded = self.degraded.iter().map(|s| fault(format!("Service {s}")));
         self.problems.iter().cloned().chain(degraded)
@@ -193,7 +193,7 @@ pub fn merge_problems(problems: &[Problem]) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// A finding for each silent member. A known cause replaces the generic advice.
+/// A finding for each node whose agent does not respond. A known cause replaces the generic advice.
 pub fn absent_members(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     status.members.iter().filter_map(|member| {
         let (state, advice) = match member.state {

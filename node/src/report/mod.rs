@@ -40,14 +40,13 @@ pub(crate) struct ReportInput<'a> {
     pub(crate) proxy_mode: &'static str,
     /// The cached status of the Services and their VIPs.
     pub(crate) cache: &'a StatusCache,
-    /// The problems of all components except the speaker and the cache.
+    /// The problems of all components except the speaker and the Service status cache.
     pub(crate) problems: Vec<Problem>,
     /// The state of the speaker.
     pub(crate) speaker: &'a SpeakerSnapshot,
 }
 
-/// Completes the problems of the other components with those of the speaker and of Services. The node's status and its Lease both show
-/// this list.
+/// Returns `problems` plus the speaker's and the Services' problems. The node's status and its Lease both show this list.
 pub(crate) fn all_problems(
     mut problems: Vec<Problem>,
     cache: &StatusCache,

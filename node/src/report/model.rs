@@ -31,9 +31,9 @@ pub struct NodeStatus {
     /// Why the proxy mode was chosen. `None` if it was set explicitly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy_reason: Option<String>,
-    /// The node's view of the others has settled.
+    /// Whether this agent has learnt each VIP's owner since it started.
     pub settled: bool,
-    /// The known nodes.
+    /// The nodes that run an agent, as this node sees them.
     pub members: Vec<MemberStatus>,
     /// The control-plane VIP's status. Set only by `ferrolb control-plane`, which has no Services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -63,7 +63,7 @@ pub struct NodeStatus {
     /// Notes about suboptimal conditions that do not prevent any VIP from being served.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// Other nodes can hand connections back to this one.
+    /// Whether a VIP's new owner can forward existing TCP connections back to this node.
     #[serde(default)]
     pub hand_back: bool,
     /// The number of connections to former VIPs that still pass through the node. Set once the node announces no VIP and has counted them.
@@ -97,7 +97,7 @@ impl NodeStatus {
     }
 }
 
-/// The default for an older agent: without hand-back, it keeps no connections.
+/// The default `kept_connections` for an older agent, through which no connections pass once its VIPs have moved.
 fn none_kept() -> Option<usize> {
     Some(0)
 }
@@ -130,7 +130,7 @@ pub enum ApiServerState {
 /// A report of failed new connections to a Service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossStatus {
-    /// Whether the loss counts as a problem. If not, there were too few attempts, or it may be intended.
+    /// Whether the failed connections count as a problem. If not, there were too few attempts, or the failures may be intended.
     pub problem: bool,
     /// A message with the number of failed connections, where they fail, and the likely causes.
     pub message: String,
@@ -176,9 +176,9 @@ pub struct PoolUsage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Controller {
-    /// The leader's name. `None` if the last leader has shut down.
+    /// The leading controller's name. `None` if the last leader has shut down.
     pub name: Option<String>,
-    /// The leader's ferrolb version, if known.
+    /// The leading controller's ferrolb version, if known.
     pub version: Option<String>,
     /// Seconds since the leader election Lease was last renewed, if ever.
     pub heard_seconds_ago: Option<u64>,
@@ -236,7 +236,7 @@ pub enum Agent {
     Unknown,
 }
 
-/// A member, as seen by the reporting node.
+/// A node that runs an agent, as seen by the reporting node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
@@ -248,9 +248,9 @@ pub struct MemberStatus {
     pub draining: bool,
     /// How many VIPs the node announces.
     pub addresses: usize,
-    /// Whether this is the elected member, which places unowned VIPs and, in standalone mode, allocates IPs.
+    /// Whether this is the elected leader, which chooses owners for unowned VIPs and, in standalone mode, allocates IPs.
     pub elected: bool,
-    /// Why the member is silent, if the API shows a cause.
+    /// Why the node's agent does not respond, if the API shows a cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
 }
@@ -302,17 +302,18 @@ pub struct ServiceStatus {
     pub endpoints: EndpointCount,
     /// The Service's overall state.
     pub state: ServiceState,
-    /// The reason for this state.
+    /// The reason for the Service's `state`.
     pub reason: Reason,
     /// A human-readable explanation of `reason`.
     pub message: String,
 }
 
-/// The start of the message for a Service whose status another controller wrote. The set of reasons is closed, so none stands for this.
+/// The start of the message for a Service whose status another controller wrote. `Reason` cannot gain a variant, so this prefix identifies
+/// the case.
 pub(crate) const FOREIGN_PREFIX: &str = "another controller manages its load-balancer status";
 
 impl ServiceStatus {
-    /// Whether the Service works, and is left to another controller until a takeover.
+    /// Whether the Service works, and is left to another controller until `ferrolb migrate apply`.
     pub fn awaits_takeover(&self) -> bool {
         self.state == ServiceState::Serving && self.message.starts_with(FOREIGN_PREFIX)
     }
@@ -356,7 +357,7 @@ impl AddressStatus {
         self.node.is_some() || self.bgp.as_ref().is_some_and(|route| route.is_announced())
     }
 
-    /// The VIP's announcers, as a message fragment: "by a", or "by BGP to router".
+    /// The VIP's announcers, as a message fragment: "by NODE", or "by BGP to PEER".
     pub fn announcers(&self) -> Option<String> {
         if self.is_lent() {
             return Some("by the machine that has it".to_owned());
@@ -402,7 +403,7 @@ pub struct EndpointCount {
     /// The number of `used` endpoints on this node. `None` in the cluster-wide view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<u32>,
-    /// All endpoints.
+    /// The number of the Service's endpoints, ready or not.
     pub total: u32,
     /// Endpoints that are ready, whether or not they have a port for the Service.
     #[serde(default)]

@@ -87,7 +87,7 @@ pub fn explain<'p>(
             key.namespace()
         ));
     }
-    // A slice without a label that is named after no Service may be meant for any.
+    // An unlabelled EndpointSlice that is named after no Service may be meant for any Service.
     let unlabelled = here.filter(|(problem, _)| problem.field == "metadata.labels");
     let mut unlabelled = unlabelled.take(MAX_UNLABELLED_SLICES);
     let (problem, slice) = unlabelled.find(|(_, slice)| eponym(slice).is_none())?;

@@ -22,7 +22,7 @@ pub fn why(ip: IpAddr, node: &str, route: &RouteStatus) -> Option<String> {
         }
         Basic(Reason::PeerDown) => format!("its BGP session with {} is down, or lacks this IP family", route.peers.join(" or ")),
         Basic(Reason::NodeDraining) => "it is being drained, and other nodes announce the address".to_owned(),
-        // Older agents report only the fallback.
+        // Older agents report `EndpointElsewhere` instead of `BetterNode`.
         BetterNode | Basic(Reason::EndpointElsewhere) => {
             "other nodes serve it better and announce it: this one does not reach the endpoints, has only terminating ones, lacks those of a Service \
              that shares the address, or has lost a LAN".to_owned()

@@ -1,4 +1,4 @@
-//! Delivers the authority's effects to the speaker, the proxy and the other members.
+//! Delivers the IP assignment authority's changes and messages to the speaker, the proxy and the other members.
 
 use std::time::Instant;
 
@@ -26,7 +26,8 @@ impl Dispatcher {
         }
     }
 
-    /// Queues the effects without blocking. `pools` is the kind of object that the active pools come from.
+    /// Queues the object changes and member messages in `effects` without blocking. `pools` is the kind of object that the active pools
+    /// come from.
     pub(super) fn send(&mut self, effects: Effects, pools: Option<Kind>, parts: &mut Parts) {
         for (to, bytes) in effects.send {
             // A full queue drops the message, as the network might. The agreement protocol retransmits.
@@ -36,7 +37,7 @@ impl Dispatcher {
         if let Some(inheritance) = &mut self.inheritance {
             changes = inheritance.pass(changes, Instant::now());
         }
-        // Even an empty first batch is sent, because it signals that the list is complete.
+        // Even an empty first batch is sent, because it signals that the initial object list is complete.
         if !self.has_sent || !changes.is_empty() {
             self.has_sent = true;
             parts.speaker.changes.put(changes);

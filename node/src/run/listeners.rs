@@ -35,7 +35,7 @@ impl Listeners {
         }
     }
 
-    /// Applies a batch from the source.
+    /// Applies object changes to the health checks, `/configz` and BGP readiness.
     pub(super) fn apply(&mut self, batch: &Batch, me: &str) {
         for change in &batch.changes {
             self.health.follow(change, me);
@@ -61,7 +61,7 @@ impl Listeners {
         }
     }
 
-    /// Updates the node's readiness, and retries the ports that could not be opened.
+    /// Updates the node's readiness, and retries the health and metrics ports that could not be opened.
     pub(super) fn tick(&mut self, parts: &mut Parts, now: Instant) {
         let served = parts.proxy.as_mut().is_none_or(|proxy| {
             proxy.watchdog.look(now);
@@ -75,7 +75,7 @@ impl Listeners {
         }
     }
 
-    /// The ports that cannot be opened, and a BGP configuration that keeps the node unready.
+    /// The problems about health and metrics ports that cannot be opened, and about a BGP configuration that keeps the node unready.
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         let metrics = self.exporter.as_ref().and_then(Exporter::problem);
         let ports = self.health.problems().chain(metrics);

@@ -27,7 +27,7 @@ impl ProxyFeed {
         }
     }
 
-    /// Sets one field, and wakes the proxy only if the value differs.
+    /// Sets one field of the proxy's `Nodes`, and wakes the proxy only if the value differs.
     pub(super) fn set<T: PartialEq + Clone>(&self, field: fn(&mut Nodes) -> &mut T, new: &T) {
         let replace = |nodes: &mut Nodes| std::mem::replace(field(nodes), new.clone()) != *new;
         self.nodes.send_if_modified(replace);
@@ -45,7 +45,8 @@ impl ProxyFeed {
         self.lan_owners.view(view, me);
     }
 
-    /// Applies the speaker's changes. The proxy needs the announced external IPs, or it would mistake them for node IPs and skip them.
+    /// Applies the speaker's VIP status changes. The proxy needs the announced external IPs, or it would mistake them for node IPs and skip
+    /// them.
     pub(super) fn update_vips(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
         self.lan_owners.hear(changes, now);
         self.nodes.send_if_modified(|nodes| {

@@ -1,4 +1,4 @@
-//! Collects the agent's status from its parts, for `ferrolb status` and for the API server.
+//! Collects the agent's status from its components, for `ferrolb status` and for the API server.
 
 use std::time::Instant;
 
@@ -53,18 +53,18 @@ impl StatusCollector {
         }
     }
 
-    /// Schedules a report, and returns the cache so that the caller can record a change.
+    /// Schedules publishing of Service statuses, and returns the status cache so that the caller can record a change.
     pub(super) fn touch(&mut self) -> &mut StatusCache {
         self.publisher.touch();
         &mut self.cache
     }
 
-    /// Whether a report is scheduled.
+    /// Whether Service status changes are waiting to be published.
     pub(super) fn is_touched(&self) -> bool {
         self.publisher.is_touched()
     }
 
-    /// Records changes from the source, and the source's problems if they changed.
+    /// Records object changes in the status cache, and the input problems if they changed.
     pub(super) fn apply(&mut self, changes: &[Change], problems: Option<&[Problem]>) {
         for change in changes {
             self.note_unused_settings(change);
@@ -96,7 +96,7 @@ impl StatusCollector {
         self.publisher.note(changed);
     }
 
-    /// Publishes the proxy's problems, which change no Service. Returns whether [`Self::publish`] is due.
+    /// Publishes events for the proxy's problems, which change no Service's status. Returns whether [`Self::publish`] is due.
     pub(super) fn tick(&mut self, parts: &Parts, now: Instant) -> bool {
         if let Some(proxy) = &parts.proxy {
             let is_elected = speaks(&parts.speaker.snapshot.borrow(), &self.me);
@@ -104,7 +104,7 @@ impl StatusCollector {
             let problems = self.launch.unexpected(&proxy.problems);
             self.publisher
                 .proxy_problems(&problems, self.cache.entries(), is_elected);
-            // The first pass changes the status of every Service, and needs the CPU.
+            // Postpone publishing: the proxy's first sync changes the status of every Service, and needs the CPU.
             if proxy.is_starting {
                 self.publisher.postpone(now);
             }
@@ -112,7 +112,7 @@ impl StatusCollector {
         self.publisher.is_due(now)
     }
 
-    /// Publishes the changes since the last report. `speaker` must be no newer than the VIPs in the cache.
+    /// Publishes the pending Service status changes. The snapshot `speaker` must be no newer than the VIPs in the cache.
     pub(super) fn publish(
         &mut self,
         speaker: &SpeakerSnapshot,
@@ -134,7 +134,7 @@ impl StatusCollector {
             .report(role, self.cache.entries(), authority.node_uid(), now);
     }
 
-    /// The problem of an agent that started alone without a key, and so cannot communicate with members that joined later.
+    /// The problem of an agent that started alone without `--key-file`, and so cannot communicate with members that joined later.
     fn lacks_key(&self, members: usize) -> Option<Problem> {
         (!self.has_key && members > 1).then(|| {
             let text = format!(
@@ -145,7 +145,8 @@ impl StatusCollector {
         })
     }
 
-    /// The problems of all parts except the speaker. A problem that is added here appears in the node's and in the cluster's status.
+    /// The problems of all agent components except the speaker. A problem that is added here appears in the node's and in the cluster's
+    /// status.
     fn problems(
         &self,
         parts: &Parts,
@@ -189,7 +190,7 @@ impl StatusCollector {
         authority: &mut impl Authority,
     ) -> NodeStatus {
         self.renew(authority);
-        // Snapshots are cloned, because a part blocks while its snapshot is borrowed.
+        // Snapshots are cloned, because a component blocks while its snapshot is borrowed.
         let proxy = parts.proxy.as_ref().map(|p| p.snapshot.borrow().clone());
         let bgp = parts.bgp.snapshot.borrow().clone();
         let speaker = parts.speaker.snapshot.borrow().clone();
@@ -229,7 +230,7 @@ impl StatusCollector {
     }
 }
 
-/// Whether this node reports cluster-wide problems as the elected member. If it has never heard from some members it may be partitioned,
+/// Whether this node reports cluster-wide problems as the elected leader. If it has never heard from some members it may be partitioned,
 /// and the Services may be fine elsewhere, so it then needs a majority.
 pub(super) fn speaks(speaker: &SpeakerSnapshot, me: &str) -> bool {
     let heard = |m: &Member| m.status != Status::Unknown;

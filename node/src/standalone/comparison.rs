@@ -23,23 +23,23 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const REPEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// How long manifests must differ before that is reported, because updates reach the nodes one after the other.
 pub(super) const REPORT_DELAY: Duration = Duration::from_secs(10);
-/// The size limit of the object list in one message.
+/// The size limit of the object list in one manifest comparison message.
 const MAX_LIST_BYTES: usize = 950;
-/// The maximum number of objects stored for one bucket of another member.
+/// The maximum number of manifest objects stored for one hash bucket of another member.
 const MAX_OBJECTS_PER_BUCKET: usize = 16_384;
-/// How many objects a problem names for each kind of difference.
+/// How many manifest objects a problem names for each kind of difference.
 const MAX_OBJECTS_NAMED: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct Comparison {
     me: Name,
     view: View,
-    /// The buckets of this node's objects. Empty until the manifests have been read and there is a member to compare with.
+    /// The hash buckets of this node's manifest objects. Empty until the manifests have been read and there is a member to compare with.
     own: Vec<Bucket>,
-    /// The changes not yet applied to `own`. `None` until the manifests have been read.
+    /// The manifest changes not yet applied to the hash buckets in `own`. `None` until the manifests have been read.
     backlog: Option<BTreeMap<(Kind, ObjectKey), Option<Object>>>,
     peers: BTreeMap<Name, Peer>,
-    /// When the digests are due. `None`: now.
+    /// When the manifest digests are next sent. `None`: now.
     next: Option<Instant>,
 }
 
@@ -47,27 +47,27 @@ pub(super) struct Comparison {
 struct Peer {
     has_same_version: bool,
     sums: Vec<u32>,
-    /// The objects that the member has listed so far, for the buckets that differ from ours.
+    /// The manifest objects that the member has listed so far, for the hash buckets that differ from ours.
     listed: BTreeMap<usize, Bucket>,
     differs_since: Option<Instant>,
     is_reported: bool,
 }
 
 impl Peer {
-    /// The member's objects in bucket `index`, if they are fully known.
+    /// The member's manifest objects in hash bucket `index`, if they are fully known.
     fn bucket<'a>(&'a self, index: usize, own: &'a [Bucket]) -> Option<&'a Bucket> {
         let mut known = own.get(index).into_iter().chain(self.listed.get(&index));
         known.find(|bucket| Some(&bucket.sum()) == self.sums.get(index))
     }
 
-    /// The request for the member's next unknown objects, if any.
+    /// The request for the member's next unknown manifest objects, if any.
     fn request(&self, own: &[Bucket]) -> Option<ManifestMessage> {
         let bucket = (0..own.len()).find(|index| self.bucket(*index, own).is_none())?;
         let skip = self.listed.get(&bucket).map_or(0, |b| b.objects().len());
         Some(ManifestMessage::List { bucket, skip })
     }
 
-    /// The objects that the member is missing, those that only it has, and those whose content differs.
+    /// The manifest objects that the member is missing, those that only it has, and those whose content differs.
     fn differences<'a>(&'a self, own: &'a [Bucket]) -> [Vec<&'a str>; 3] {
         let [mut lacking, mut extra, mut other] = [const { Vec::new() }; 3];
         for (index, mine) in own.iter().enumerate() {
@@ -105,7 +105,7 @@ impl Peer {
     }
 }
 
-/// Names a few of the objects. Services come first, because they explain the most.
+/// Lists a few differing manifest objects for a message. Services come first, because they explain the most.
 fn some_of(mut names: Vec<&str>) -> String {
     names.sort_unstable_by_key(|name| (!name.starts_with("Service "), *name));
     abridged(names.iter(), MAX_OBJECTS_NAMED)
@@ -200,7 +200,7 @@ impl Comparison {
         }
     }
 
-    /// Updates this node's digests, and logs lasting differences. Returns the digest message if one is due.
+    /// Updates this node's manifest digests, and logs lasting differences from other members. Returns the digest message if one is due.
     pub(super) fn tick(&mut self, now: Instant) -> Option<ManifestMessage> {
         if self.view.live.is_empty() {
             return None;
@@ -243,7 +243,7 @@ impl Comparison {
         self.backlog.is_some() && 2 * (1 + others) > self.view.known
     }
 
-    /// Whether a Service that is missing here is also missing on a majority of members.
+    /// Whether a Service that is missing from this node's manifests is also missing on a majority of members.
     pub(super) fn is_deleted(&self, service: &ObjectKey) -> bool {
         let (index, name) = inventory::place(Kind::Service, service);
         let lacks = |bucket: &Bucket| !bucket.objects().contains_key(&name);

@@ -12,10 +12,10 @@ use tracing::{error, info, warn};
 use crate::agreement::table::Name;
 use crate::store::StoreError;
 
-/// How long the status names a member after its last impossible message.
+/// How long the status names a member after its last implausibly high Paxos round.
 const ROUND_JUMP_TTL: Duration = Duration::from_secs(600);
 
-/// The faults of this node's disk and of other members.
+/// The faults that block agreement on IP assignments, on this node's disk and on other members.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     unsaved: Option<Problem>,

@@ -9,7 +9,7 @@ use ferrolb_source::probes::without_results;
 
 use crate::agreement::manifests::BUCKETS;
 
-/// The index of the bucket reserved for objects that define pools.
+/// The index of the hash bucket reserved for manifest objects that define pools.
 pub(super) const POOLS: usize = 0;
 
 /// A hash bucket of manifest objects: their digests by name, and the sum of the digests.
@@ -28,7 +28,7 @@ impl Bucket {
         self.sum
     }
 
-    /// Adds, replaces or removes an object.
+    /// Sets the digest of the manifest object `name`, or removes the object for `None`.
     pub(super) fn set(&mut self, name: String, digest: Option<u32>) {
         let old = match digest {
             Some(digest) => self.objects.insert(name, digest),
@@ -39,7 +39,7 @@ impl Bucket {
     }
 }
 
-/// The bucket and the name of an object.
+/// Returns a manifest object's hash bucket index, and its name in that bucket.
 pub(super) fn place(kind: Kind, key: &ObjectKey) -> (usize, String) {
     let name = format!("{kind} {key}");
     let bucket = if defines_pools(kind) {

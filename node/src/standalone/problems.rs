@@ -40,7 +40,7 @@ pub(super) struct ProblemLog {
 }
 
 impl ProblemLog {
-    /// Records a batch's problems and object locations, and logs the new problems.
+    /// Records the manifests' problems and object locations, and logs the new problems.
     pub(super) fn source(
         &mut self,
         problems: Option<Vec<Problem>>,
@@ -59,7 +59,7 @@ impl ProblemLog {
         }
     }
 
-    /// Forgets the locations of removed objects.
+    /// Forgets the manifest locations of removed objects.
     pub(super) fn changes(&mut self, changes: &[Change]) {
         for change in changes {
             if let Change::Remove(kind, key) = change {
@@ -75,7 +75,7 @@ impl ProblemLog {
 
     /// Replaces a Service's problems about unmet manifest fields. Logs the new ones if its assignment `is_agreed`.
     pub(super) fn set_unmet(&mut self, key: &ObjectKey, problems: Vec<Problem>, is_agreed: bool) {
-        // The source may already have reported an invalid node port.
+        // The manifest parser may already have reported an invalid node port.
         let is_known = |p: &Problem| {
             let mut known = self.of_source.iter();
             known.any(|known| known.subject == p.subject && known.field == p.field)
@@ -98,7 +98,7 @@ impl ProblemLog {
     ) {
         let mut new = Vec::new();
         for (key, outcome) in outcomes {
-            // The source that read an invalid request has already reported it, with its field.
+            // The manifest parser has already reported an invalid Service request, with its field.
             let is_known = |p: &Problem| {
                 outcome.is_some_and(|o| o.reason == Reason::InvalidRequest)
                     && self
@@ -142,7 +142,7 @@ impl ProblemLog {
         }
     }
 
-    /// The problems for the status.
+    /// All manifest, pool and Service problems, for `ferrolb status`.
     pub(super) fn all(&self, state: &State) -> Vec<Problem> {
         let of_pools = state.problems().iter().cloned().chain(state.unadvertised());
         let mut all = self.of_source.clone();
@@ -172,7 +172,7 @@ fn log(problems: &[Problem]) {
     lines(problems).iter().for_each(|line| warn!("{line}"));
 }
 
-/// Sets or removes the problem of a Service. Returns it if it is new.
+/// Sets or removes the problem of a Service. Returns the problem if it is new.
 fn replace(
     all: &mut BTreeMap<ObjectKey, Problem>,
     service: &ObjectKey,

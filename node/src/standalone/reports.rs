@@ -9,11 +9,11 @@ use ferrolb_controller::cluster::lease::{self, MAX_REPORTED_ADDRESSES, ReportedO
 
 use crate::agreement::table::Name;
 
-/// How often a member repeats its report: a message may be lost, and a member may have started since.
+/// How often a member repeats its report of IPs in use on the LAN: a message may be lost, and a member may have started since.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a reported IP stays valid unless the report is repeated.
+/// How long a reported IP counts as in use on the LAN unless the report is repeated.
 const REPORT_TTL: Duration = Duration::from_secs(35);
-/// The longest text in one message, in bytes.
+/// The longest list of in-use IPs in one message, in bytes.
 const MAX_TEXT_BYTES: usize = 1000;
 
 /// An IP with its new owner, or `None` if the IP is no longer reported.
@@ -23,26 +23,26 @@ pub(super) type OwnerChange = (IpAddr, Option<Owner>);
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     own: ReportedOwners,
-    /// When this node's report is next sent.
+    /// When this node's report of in-use IPs is next sent.
     next: Option<Instant>,
     others: BTreeMap<Name, BTreeMap<IpAddr, (Owner, Instant)>>,
-    /// The merged reports of all members, as of the last call of [`Reports::news`].
+    /// The in-use IPs that all members report, as of the last call of [`Reports::news`].
     known: ReportedOwners,
 }
 
 impl Reports {
-    /// Replaces this node's report, and makes it due immediately.
+    /// Replaces this node's report of IPs in use on the LAN, and makes it due immediately.
     pub(super) fn own(&mut self, found: &ReportedOwners, now: Instant) {
         self.own.clone_from(found);
         self.next = Some(now);
     }
 
-    /// Records another member's report, or one part of it.
+    /// Records another member's report of IPs in use on the LAN, or one part of it.
     pub(super) fn hear(&mut self, from: Name, text: &str, now: Instant) {
         let known = self.others.entry(from).or_default();
         for (ip, owner) in lease::parse(text) {
             known.insert(ip, (owner, now));
-            // No report is that long, so the member no longer reports the oldest entry.
+            // A report has at most `MAX_REPORTED_ADDRESSES` IPs, so the member no longer reports the oldest entry.
             if known.len() > MAX_REPORTED_ADDRESSES
                 && let Some((&oldest, _)) = known.iter().min_by_key(|(_, (_, at))| *at)
             {
@@ -51,7 +51,7 @@ impl Reports {
         }
     }
 
-    /// The changes to the merged reports since the last call.
+    /// Returns the LAN IPs whose reported owner changed since the last call.
     pub(super) fn news(&mut self, now: Instant) -> Vec<OwnerChange> {
         let fresh = |at: Instant| now.saturating_duration_since(at) < REPORT_TTL;
         self.others.retain(|_, of| {
@@ -76,7 +76,7 @@ impl Reports {
         news
     }
 
-    /// This node's report, split into message-sized parts. Empty unless the report is due.
+    /// This node's report of in-use IPs, split into message-sized parts. Empty unless the report is due.
     pub(super) fn due(&mut self, now: Instant) -> Vec<String> {
         if self.own.is_empty() || self.next.is_some_and(|at| now < at) {
             return Vec::new();

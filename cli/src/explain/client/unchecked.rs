@@ -1,5 +1,5 @@
-//! The step that names the nodes whose reply path was not checked. A node can look up only its own routes, but replies also leave from
-//! other announcers, from the targets of direct forwarding, and from every node with a BGP route. Pure.
+//! The `ferrolb explain` step that names the nodes whose reply path was not checked. A node can look up only its own routes, but replies
+//! also leave from other announcers, from the targets of direct forwarding, and from every node with a BGP route. Pure.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::steps::{CheckStep, Mark};
 
 const TITLE: &str = "all nodes that send replies have a route to the client";
 
-/// The step that lists the unchecked reply paths when only the node `own` was queried.
+/// The `ferrolb explain` step that lists the unchecked reply paths when only the node `own` was queried.
 pub(super) fn of_node(
     own: &str,
     service: &ServiceStatus,
@@ -26,7 +26,7 @@ pub(super) fn of_node(
     step(service, client, nodes)
 }
 
-/// The step that lists the reply paths that the nodes' `answers` do not cover.
+/// The `ferrolb explain` step that lists the reply paths that the nodes' `answers` do not cover.
 pub(super) fn of_cluster(
     answers: &[Answer],
     service: &ServiceStatus,

@@ -55,7 +55,7 @@ fn checked(pool: Value) -> Result<Value, String> {
     }
 }
 
-/// The pools that an object defines, with their names.
+/// The pools that a kube-vip ConfigMap or CiliumLoadBalancerIPPool defines, with their names.
 fn pools(value: &Value) -> Vec<(&str, Spec)> {
     let (name, data) = (text(&value["metadata"]["name"]), &value["data"]);
     match text(&value["kind"]) {

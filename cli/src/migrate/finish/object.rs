@@ -26,7 +26,7 @@ pub(super) const REMOVABLE: [(&str, &str); 7] = [
     ("networking.k8s.io/v1", "NetworkPolicy"),
     ("policy/v1", "PodDisruptionBudget"),
 ];
-/// The kinds that are read but never deleted.
+/// The object kinds that `migrate finish` reads but never deletes.
 pub(super) const SAVED: [(&str, &str); 5] = [
     ("apiextensions.k8s.io/v1", "CustomResourceDefinition"),
     ("metallb.io/v1beta1", "IPAddressPool L2Advertisement"),
@@ -37,7 +37,7 @@ pub(super) const SAVED: [(&str, &str); 5] = [
     ("metallb.io/v1beta2", "BGPPeer"),
     ("frrk8s.metallb.io/v1beta1", "FRRConfiguration"),
 ];
-/// Parts of the names of those objects in the upstream manifests that have no label `app: metallb`.
+/// Name fragments of the upstream MetalLB and kube-proxy objects that have no label `app: metallb`.
 const NAMES: &str = "metallb frr- memberlist webhook-serv -monitor-service kube-proxy node-proxier";
 /// The length of a gzip header without optional fields (RFC 1952), which is what Helm writes.
 const GZIP_HEADER: usize = 10;
@@ -99,7 +99,8 @@ impl Object {
         serde_json::from_slice(&text.ok()?).ok()
     }
 
-    /// Whether the object is named or labelled as in the upstream manifests. That alone never justifies a deletion.
+    /// Whether the object is named or labelled as in the upstream MetalLB or kube-proxy manifests. A match alone never justifies a
+    /// deletion.
     pub(super) fn looks_upstream(&self) -> bool {
         self.at("/metadata/labels/app") == "metallb"
             || self.at("/metadata/labels/app.kubernetes.io~1name") == "metallb"
@@ -113,7 +114,7 @@ impl Object {
             || self.kind == "ConfigMap" && ["config", "kube-proxy"].contains(&&*self.name)
     }
 
-    /// Whether the object stays even if it belongs to MetalLB or kube-proxy.
+    /// Whether `migrate finish` keeps the object even if it belongs to MetalLB or kube-proxy.
     pub(super) fn is_protected(&self) -> bool {
         self.is_configuration()
             || SAVED.iter().any(|(version, _)| *version == self.version)
@@ -126,7 +127,7 @@ impl Object {
         reference["name"] == self.name && reference["namespace"] == self.namespace
     }
 
-    /// Whether `other` exists for the sake of this object.
+    /// Whether `other` supports this object, as a Secret supports the workload that mounts it.
     pub(super) fn uses(&self, other: &Self) -> bool {
         let is_near = self.namespace == other.namespace;
         match (self.kind, other.kind) {
@@ -143,7 +144,7 @@ impl Object {
             (_, "ServiceAccount") => {
                 *self.at("/spec/template/spec/serviceAccountName") == other.name
             }
-            // Volumes, variables, BGPPeers and monitors each refer to a Secret in a different field.
+            // Volumes, environment variables, BGPPeers and monitors each refer to a Secret in a different field.
             (_, "Secret" | "ConfigMap") => self.json["spec"]
                 .to_string()
                 .contains(&json!(other.name).to_string()),

@@ -48,7 +48,7 @@ const MANAGERS: [(&str, &str); 7] = [
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
-    /// A `List` of the configuration, and of every object that a step changes.
+    /// A Kubernetes `List` of the load balancer configuration, and of every object that `migrate finish` patches or deletes.
     pub(super) backup: Value,
     pub(super) notes: Vec<String>,
 }
@@ -135,7 +135,7 @@ pub(super) fn plan(
         }
     }
     let mut releases = Vec::new();
-    // Without its records, a release cannot be uninstalled, which would delete the CRDs and with them the pools.
+    // Delete Helm's release records, so that a later `helm uninstall` cannot delete the CRDs and with them the pools.
     for (object, record) in all.iter().filter_map(|o| Some((o, o.release_record()?))) {
         let mut known = removed.iter().filter_map(|workload| workload.release());
         if let Some(release) = known.find(|r| record["namespace"] == r.0 && record["name"] == r.1) {
@@ -232,7 +232,7 @@ fn is_orphaned(
         && items(object.at("/subjects")).all(|subject| subject["kind"] == "ServiceAccount")
 }
 
-/// The patch that frees a kept object from the removed ones.
+/// A description and a merge patch that drop `object`'s references to the `removed` objects. `None` if no patch is needed.
 fn patch(object: &Object, removed: &[&Object], kept: &[&Object]) -> Option<(&'static str, Value)> {
     let converter = object.at("/spec/conversion/webhook/clientConfig/service");
     let is_served = || kept.iter().any(|o| o.kind == "Service" && o.is(converter));

@@ -11,8 +11,8 @@ use smol_str::SmolStr;
 
 use super::heartbeat::Heartbeats;
 
-/// The route of one Service. `statuses` has the node and the peers of each ServiceBGPStatus. Such an object outlasts its sessions and its
-/// node, so the Leases decide which of them count.
+/// The BGP route status of one Service. `statuses` has the node and the peers of each ServiceBGPStatus. Such an object survives its
+/// sessions and its node, so the agents' Leases decide which objects count.
 pub(super) fn route(
     statuses: &[(String, Vec<String>)],
     heartbeats: Option<&Heartbeats>,

@@ -22,9 +22,9 @@ use super::facts::ClusterReports;
 use super::{controller, events, heartbeat, pods};
 use crate::status::args::Scope;
 
-/// The timeout for all lists together.
+/// The timeout for listing all watched kinds from the API server.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to check whether a list was refused.
+/// How often to check whether the API server refused a list request.
 const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Lists all watched kinds. The error names the lists that were refused or timed out.
@@ -49,7 +49,7 @@ pub(super) async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec
     Err(missing)
 }
 
-/// Lists the reports about the objects in `first`.
+/// Lists the Leases, events, agent pods and announcement statuses that describe the objects in `first`.
 pub(super) async fn reports(
     connection: &Connection,
     args: &Scope,
@@ -104,7 +104,7 @@ fn configures_bgp(change: &Change) -> bool {
         || matches!(change, Change::Upsert(Object::LegacyConfig(config)) if !config.routes.is_empty())
 }
 
-/// The problem about a failed list.
+/// The problem to report if listing `kind` from the API server failed.
 fn gap(kind: &str, refusal: Refusal, consequence: Consequence) -> Problem {
     Problem::new(Subject::titled(kind), Cause::Api { refusal }).so(consequence)
 }

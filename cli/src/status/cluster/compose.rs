@@ -39,16 +39,17 @@ pub(super) fn compose(
             slices.upsert(Arc::clone(slice));
         }
     }
-    // After a takeover, a live controller replaces a foreign status at once. So one that is still there is being kept.
+    // After a takeover, a live controller replaces another controller's Service status at once. So any such status that remains is kept on
+    // purpose.
     let keeps_foreign = reports.controller.as_ref().is_none_or(|c| c.is_fresh());
     let mut observed = Observed::new(settings).keeping_foreign(watch::channel(keeps_foreign).1);
     observed.source(first, Instant::now());
-    // Taken before the LAN hosts are added: a host inside a pool is only advice, which the agents report themselves.
+    // Collect the problems before the LAN hosts are added: a host inside a pool is only advice, which the agents report themselves.
     let mut problems = observed.problems();
     let leases = reports.heartbeats.iter().flat_map(BTreeMap::values);
     let live = leases.flat_map(|lease| &lease.report);
     observed.add_found(live.flat_map(|report| report.found.clone()).collect());
-    // After the first batch, every Service is touched.
+    // After the first batch, `touched` returns every Service.
     let keys = observed.touched();
     problems.extend_from_slice(&reports.problems);
     problems.extend(reports.controller.as_ref().and_then(controller::problem));
@@ -112,7 +113,8 @@ fn reported<'a>(
     reported
 }
 
-/// Whether a report is normal in a healthy cluster: a setting that waits for a takeover, or a LAN host whose IP the allocator skips.
+/// Whether a reported problem is normal in a healthy cluster: a setting that waits for a takeover, or a LAN host whose IP the allocator
+/// skips.
 fn is_advice(problem: &ReportedProblem) -> bool {
     let is_of_pool = matches!(
         problem.subject.object(),
@@ -122,7 +124,7 @@ fn is_advice(problem: &ReportedProblem) -> bool {
         || is_of_pool && problem.kind == Reason::AddressOwned.to_string()
 }
 
-/// A reported problem of a Service is a refusal if its kind is a reason.
+/// Returns the Service and its refused request, if `problem` is about a Service and its kind parses as a `Reason`.
 fn refusal(problem: &Problem) -> Option<(&ObjectKey, Refusal)> {
     let ((Kind::Service, key), Cause::Reported { problem: kind, .. }) =
         (problem.subject.object()?, &problem.cause)

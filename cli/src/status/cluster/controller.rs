@@ -1,4 +1,4 @@
-//! Which controller assigns the addresses, according to the Lease that it renews.
+//! Which controller assigns load-balancer IPs, according to the Lease that it renews.
 
 use ferrolb_api::problem::{Cause, Problem, Subject, kinds};
 use ferrolb_controller::cluster::leader::LEASE_DURATION;
@@ -10,7 +10,7 @@ use kube::{Api, Client};
 use super::heartbeat::Heartbeat;
 use crate::lease::lease_name;
 
-/// The latest Lease of the controllers for this class, in any namespace. It is empty if no controller has ever run.
+/// The latest Lease of the controllers for this `loadBalancerClass`, in any namespace. Empty if no controller has ever run.
 pub(super) async fn heartbeat(
     client: &Client,
     class: Option<&str>,
@@ -22,7 +22,7 @@ pub(super) async fn heartbeat(
     Ok(read(latest.unwrap_or_default(), Timestamp::now()))
 }
 
-/// A controller counts as alive until its Lease has expired and a successor has had as long again.
+/// Parses the controllers' Lease. The holder counts as alive for two lease durations, which gives a successor time to take over.
 pub(super) fn read(lease: Lease, now: Timestamp) -> Heartbeat {
     let duration = lease.spec.as_ref().and_then(|s| s.lease_duration_seconds);
     let duration = duration.map_or(LEASE_DURATION.as_secs().cast_signed(), i64::from);

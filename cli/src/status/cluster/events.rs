@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
-/// The reporting component of the nodes' events.
+/// The `reportingComponent` of the agents' Kubernetes events.
 const REPORTING_COMPONENT: &str = "ferrolb-node";
 
 /// Why a Service is not served, according to one node.
@@ -18,7 +18,7 @@ pub(super) struct Warning {
     pub(super) message: String,
 }
 
-/// The current warning of each Service, by UID.
+/// The current Warning event of each Service, by Service UID.
 pub(super) type Warnings = BTreeMap<String, Warning>;
 
 pub(super) async fn warnings(client: &Client) -> Result<Warnings, kube::Error> {

@@ -16,16 +16,16 @@ pub(super) struct ClusterReports {
     pub(super) server: String,
     /// Name and status of the ServiceL2Status objects for each Service.
     pub(super) announcers: BTreeMap<ObjectKey, Vec<(String, L2Status)>>,
-    /// The node and the peers of the ServiceBGPStatus objects for each Service.
+    /// The node and the BGP peers of the ServiceBGPStatus objects for each Service.
     pub(super) routers: BTreeMap<ObjectKey, Vec<(String, Vec<String>)>>,
     pub(super) warnings: Warnings,
     pub(super) heartbeats: Option<Heartbeats>,
     pub(super) controller: Option<Heartbeat>,
     pub(super) pods: Option<AgentPods>,
-    /// Why the pods could not be listed.
+    /// Why the agent pods could not be listed.
     pub(super) pods_error: Option<String>,
     pub(super) cordoned: BTreeSet<String>,
-    /// Failed lists, and objects in the wrong namespace.
+    /// Problems about failed API list requests, and about objects in the wrong namespace.
     pub(super) problems: Vec<Problem>,
 }
 

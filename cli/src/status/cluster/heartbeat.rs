@@ -17,7 +17,7 @@ use kube::{Api, Client};
 /// The Lease of each node's agent, by node.
 pub(crate) type Heartbeats = BTreeMap<String, Heartbeat>;
 
-/// The content of a Lease.
+/// The content of an agent's or controller's Lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     pub(super) namespace: Option<String>,
@@ -26,7 +26,7 @@ pub(crate) struct Heartbeat {
     pub(super) proxy: Option<String>,
     pub(super) proxy_reason: Option<String>,
     pub(super) heard_seconds_ago: Option<u64>,
-    /// The holder's report. `None` if the holder is dead.
+    /// The Lease holder's reported problems and IP conflicts. `None` if the holder is dead.
     pub(super) report: Option<LiveReport>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Heartbeat {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LiveReport {
     pub(super) problems: Vec<ReportedProblem>,
-    /// The IPs that belong to other hosts.
+    /// The IPs that the agent found in use by other LAN hosts.
     pub(super) found: ReportedOwners,
 }
 
@@ -53,7 +53,7 @@ impl Heartbeat {
             version: value(lease::VERSION),
             proxy: value(PROXY),
             proxy_reason: value(PROXY_REASON),
-            // The holder's clock may be ahead.
+            // The Lease holder's clock may be ahead.
             heard_seconds_ago: ago.map(|seconds| u64::try_from(seconds).unwrap_or(0)),
             report: is_alive.then(|| LiveReport {
                 problems: read_report(&annotations),
@@ -62,12 +62,12 @@ impl Heartbeat {
         }
     }
 
-    /// Whether the holder is alive.
+    /// Whether the Lease holder is alive.
     pub(crate) fn is_fresh(&self) -> bool {
         self.report.is_some()
     }
 
-    /// The problems of a live holder.
+    /// The problems that the Lease holder reports. Empty if the holder is dead.
     pub(super) fn problems(&self) -> &[ReportedProblem] {
         self.report.as_ref().map_or(&[], |report| &report.problems)
     }
@@ -86,7 +86,7 @@ pub(crate) async fn heartbeats(client: &Client) -> Result<Heartbeats, kube::Erro
         .collect())
 }
 
-/// Where the manifests install the agents.
+/// The agents' default namespace.
 const AGENTS_NAMESPACE: &str = "ferrolb-system";
 /// The headless Service that selects the agents' pods.
 const AGENTS_SERVICE: &str = "ferrolb-node";
@@ -95,14 +95,14 @@ fn is_usual(lease: &Lease) -> bool {
     lease.metadata.namespace.as_deref() == Some(AGENTS_NAMESPACE)
 }
 
-/// Whether there are Leases in other namespaces, and no agent renews one in the usual namespace.
+/// Whether there are agent Leases outside `ferrolb-system`, and no agent renews one in `ferrolb-system`.
 pub(super) fn may_have_moved(leases: &[Lease], now: Timestamp) -> bool {
     let is_fresh =
         |lease: &Lease| heartbeat_of(lease.clone(), now).is_some_and(|(_, says)| says.is_fresh());
     !leases.iter().all(is_usual) && !leases.iter().filter(|l| is_usual(l)).any(is_fresh)
 }
 
-/// Whether the agents' Service is in the usual namespace. Unlike their Leases, it goes with the installation.
+/// Whether the agents' headless Service is in `ferrolb-system`. Unlike the Leases, the Service is deleted by an uninstall.
 async fn has_usual_agents(client: &Client) -> Result<bool, kube::Error> {
     let named = ListParams::default().fields(&format!("metadata.name={AGENTS_SERVICE}"));
     let services = Api::<Service>::namespaced(client.clone(), AGENTS_NAMESPACE);
@@ -123,8 +123,8 @@ pub(super) fn heartbeat_of(lease: Lease, now: Timestamp) -> Option<(String, Hear
     Some((heartbeat.holder.clone()?, heartbeat))
 }
 
-/// The namespace of the agents' Service, or `None` if the agents do not run in pods. Of several, the one with the Leases is preferred,
-/// and then the default.
+/// The namespace of the agents' Service, or `None` if the agents do not run in pods. Prefers the namespace with the agents' Leases, then
+/// `ferrolb-system`.
 pub(super) fn agents_namespace(first: &Batch, heartbeats: Option<&Heartbeats>) -> Option<String> {
     let of_leases = heartbeats.and_then(|all| all.values().next()?.namespace.as_deref());
     let candidates = first.changes.iter().filter_map(|change| match change {

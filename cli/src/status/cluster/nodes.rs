@@ -73,7 +73,7 @@ pub(super) fn problems<'a>(
 ) -> Vec<(Option<&'a str>, ReportedProblem)> {
     let mut all = Vec::new();
     for (name, node) in nodes {
-        // This notices a reboot well before the Lease expires or the Node turns NotReady.
+        // Comparing the agents' Lease renewal times detects a reboot well before the Lease expires or the Node turns NotReady.
         let limit = node
             .heard_seconds_ago
             .map(|ago| ago + MAX_RENEWAL_GAP_SECONDS);

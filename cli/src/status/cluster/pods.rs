@@ -16,9 +16,9 @@ pub(super) type AgentPods = BTreeMap<String, AgentPod>;
 
 #[derive(Debug)]
 pub(super) struct AgentPod {
-    /// The agent keeps exiting. Each attempt may renew the Lease.
+    /// The agent keeps exiting. Each restart may renew the Lease.
     pub(super) is_crashing: bool,
-    /// The kubelet reports an error.
+    /// The kubelet reports an error for the agent's pod.
     pub(super) is_failing: bool,
     /// The pod is new, and has not failed.
     pub(super) is_starting: bool,

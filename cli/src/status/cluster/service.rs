@@ -15,7 +15,7 @@ use ferrolb_node::observed::Observed;
 use super::bgp;
 use super::facts::ClusterReports;
 
-/// The status of a Service. `hint`: see [`decide`].
+/// The status of a Service. `hint` names an object that may have been meant for a Service without endpoints.
 pub(super) fn service(
     allocation: &Allocation,
     refusal: Option<Refusal>,
@@ -45,7 +45,7 @@ pub(super) fn service(
         .map(|ip| {
             let mine = l2_status::name(&view.uid, Family::of(ip));
             let ours = Family::ALL.map(|f| l2_status::name(&view.uid, f));
-            // MetalLB's own names of these objects do not contain the family.
+            // Fall back to MetalLB's ServiceL2Status objects, whose names do not contain the IP family.
             let announcer = about
                 .iter()
                 .find(|(name, _)| *name == mine)

@@ -1,4 +1,4 @@
-//! The Paxos acceptor: a member's promised ballot, its accepted and agreed tables, and how much of that state is on disk.
+//! The Paxos acceptor: a member's promised ballot, its accepted and agreed assignment tables, and how much of that state is on disk.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Acceptor {
     saved: Saved,
-    /// The state on disk. Promises and accepted tables are reported to other members only once they are durable.
+    /// The state on disk. Promises and accepted assignment tables are reported to other members only once they are durable.
     durable: Status,
     /// The state being written to disk, and when the write began.
     writing: Option<(Status, Instant)>,
@@ -35,17 +35,17 @@ impl Acceptor {
         }
     }
 
-    /// The state in memory, which may be ahead of the disk.
+    /// The Paxos acceptor state in memory, which may be ahead of the disk.
     pub(super) fn state(&self) -> &Saved {
         &self.saved
     }
 
-    /// The state on disk.
+    /// The Paxos acceptor state on disk.
     pub(super) fn durable(&self) -> &Status {
         &self.durable
     }
 
-    /// The status that this member sends to the others.
+    /// The Paxos status that this member sends to the other members.
     pub(super) fn status(&self) -> Status {
         Status {
             agreed: self.saved.agreed.version.clone(),
@@ -59,13 +59,13 @@ impl Acceptor {
         self.disk.yields()
     }
 
-    /// Whether an honest member can have reached this round.
+    /// Whether an honest member can have reached this Paxos round.
     pub(super) fn believes(&self, round: u64, now: Instant) -> bool {
         self.round_limit
             .permits(self.saved.promised.round, round, now)
     }
 
-    /// Promises a ballot, unless a higher one has been promised.
+    /// Promises a Paxos ballot, unless a higher one has been promised.
     pub(super) fn promise(&mut self, ballot: &Ballot, now: Instant) {
         if *ballot > self.saved.promised {
             self.round_limit
@@ -74,7 +74,7 @@ impl Acceptor {
         }
     }
 
-    /// Promises a new ballot of this member. Only the round that it outbids counts as a jump.
+    /// Promises a new Paxos ballot of this member. Only the increase up to the outbid round counts against the `RoundLimit`.
     pub(super) fn promise_own(&mut self, ballot: &Ballot, now: Instant) {
         let outbid = ballot.round.saturating_sub(1);
         self.round_limit
@@ -82,12 +82,12 @@ impl Acceptor {
         self.saved.promised = ballot.clone();
     }
 
-    /// Whether the table version `offer` may replace the accepted table.
+    /// Whether the assignment table version `offer` may replace the accepted table.
     pub(super) fn may_accept(&self, offer: &Version) -> bool {
         offer.ballot >= self.saved.promised && *offer > self.saved.held.version
     }
 
-    /// Accepts a table, which implies promising its ballot.
+    /// Accepts an assignment table, which implies promising its Paxos ballot.
     pub(super) fn accept(&mut self, table: Arc<Table>, now: Instant) {
         self.promise(&table.version.ballot, now);
         self.saved.held = table;

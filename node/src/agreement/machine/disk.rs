@@ -1,14 +1,14 @@
-//! Whether this member's disk accepts writes. A member that cannot write can neither promise nor hold anything, so it must not
-//! lead.
+//! Whether this member's disk accepts writes. A member that cannot write can neither promise a Paxos ballot nor accept an assignment table,
+//! so it must not lead.
 
 use std::time::{Duration, Instant};
 
-/// A write that takes longer than this counts as failed until it ends.
+/// A disk write that takes longer than this counts as failed until it ends.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after the first successful write a disk is trusted again: a nearly full disk accepts some writes and refuses others.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(3);
 
-/// State of the disk, according to the writes to it.
+/// The health of the state directory's disk, judged by recent writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Disk {
     #[default]

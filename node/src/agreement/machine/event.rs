@@ -11,7 +11,8 @@ use crate::agreement::table::{Ballot, Name, Saved, Table};
 /// This node's view of the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct View {
-    /// The elected allocator: the settled live member that comes first by name; `None` while this node has not settled.
+    /// The member elected to assign IPs: the first by name that is alive and has learnt each VIP's owner. `None` until this node has learnt
+    /// the owners too.
     pub placer: Option<Name>,
     /// The number of known nodes (Node objects or the static list), including this one and dead ones.
     pub known: usize,
@@ -31,18 +32,18 @@ pub enum Event {
         /// The encoded message.
         bytes: Vec<u8>,
     },
-    /// The result of this node's allocator, which continued from the table of [`Action::Lead`].
+    /// The IP assignments from this node's allocator, which continued from the table of [`Action::Lead`].
     Wanted {
-        /// The ballot from `Action::Lead`. Results for an older ballot are ignored.
+        /// The Paxos ballot from `Action::Lead`. Results for an older ballot are ignored.
         ballot: Ballot,
-        /// The assignments to propose.
+        /// The IP assignments to propose.
         assignments: Assignments,
     },
     /// The last [`Action::Persist`] is on disk.
     Persisted,
     /// The last [`Action::Persist`] failed. It is retried, and this member does not lead until it can write.
     PersistFailed,
-    /// Time passed. Sent every 50 to 100 ms.
+    /// A timer tick, sent every 50 to 100 ms.
     Tick,
 }
 
@@ -61,30 +62,30 @@ pub enum Action {
     Persist(Arc<Saved>),
     /// Apply a newly agreed assignment table.
     Agreed(Arc<Table>),
-    /// This node allocates under this ballot: rebase the allocator on the table, decide, send [`Event::Wanted`]. Repeat this
-    /// whenever something changes, until another [`Action::Lead`] or [`Action::Follow`].
+    /// This node assigns IPs under this Paxos ballot: rebase the allocator on the assignment table, decide, send [`Event::Wanted`]. Repeat
+    /// this whenever something changes, until another [`Action::Lead`] or [`Action::Follow`].
     Lead {
-        /// The ballot to pass back in [`Event::Wanted`].
+        /// The Paxos ballot to pass back in [`Event::Wanted`].
         ballot: Ballot,
-        /// The table to continue from.
+        /// The assignment table to continue from.
         base: Arc<Table>,
     },
-    /// This node must stop allocating.
+    /// This node is no longer the leader, and must stop assigning IPs.
     Follow,
     /// The last [`Action::Persist`] takes so long that it counts as failed until it ends.
     Stalled,
-    /// A member named a round that no honest member can have reached. Its message is ignored.
+    /// A member named a Paxos round that no honest member can have reached. Its message is ignored.
     Leapt {
-        /// The member that sent the round.
+        /// The member that sent the Paxos round.
         from: Name,
-        /// The implausibly high round.
+        /// The implausibly high Paxos round.
         round: u64,
     },
     /// A member reported IPs that are in use on the network.
     Found {
         /// The reporting member.
         from: Name,
-        /// The addresses, as in [`crate::agreement::message::Message::Found`].
+        /// The IPs in use, encoded as in [`crate::agreement::message::Message::Found`].
         text: String,
     },
     /// A member sent a manifest comparison message.
@@ -94,7 +95,7 @@ pub enum Action {
         /// The digests, request or object list.
         message: ManifestMessage,
     },
-    /// A message or a table was invalid; for the log.
+    /// A message or an assignment table was invalid; for the log.
     Refused {
         /// The member that the invalid data came from.
         from: Name,

@@ -9,15 +9,15 @@ use crate::agreement::message::Status;
 use crate::agreement::table::{Ballot, Name, Version};
 use crate::agreement::timers::Timers;
 
-/// How far a new ballot may exceed the minimum required round in order to outbid a minority too. This saves honest members a second ballot,
-/// and gains a malicious member little.
+/// How far a new Paxos ballot may exceed the minimum required round in order to outbid a minority too. This saves honest members a second
+/// ballot, and gains a malicious member little.
 const MAX_OUTBID_ROUNDS: u64 = 1 << 16;
 
 #[derive(Debug)]
 pub(super) struct Peers {
     me: Name,
     view: View,
-    /// The member that is to lead: the elected one, or the next one that can.
+    /// The Paxos leader: the elected member or, if that member cannot lead, the next by name that can.
     leader: Option<Name>,
     statuses: BTreeMap<Name, Status>,
     suspicions: Suspicions,
@@ -57,7 +57,7 @@ impl Peers {
         *name != self.me && self.view.live.contains(name)
     }
 
-    /// The other live members that are believed able to promise ballots and accept tables.
+    /// The other live members that are believed able to promise Paxos ballots and accept assignment tables.
     fn able(&self) -> impl Iterator<Item = &Name> {
         self.others().filter(|name| !self.suspicions.bars(name))
     }
@@ -87,8 +87,8 @@ impl Peers {
         self.leader.as_ref().filter(|leader| **leader != self.me)
     }
 
-    /// Determines the leader: the elected member, or the next one that can lead; if none can, still the elected one. `yields`: this
-    /// member cannot. Returns whether the leader has changed.
+    /// Determines the leader: the elected member, or the next one that can lead; if none can, still the elected one. `yields`: this member
+    /// cannot write to disk. Returns whether the leader has changed.
     pub(super) fn elect(&mut self, yields: bool) -> bool {
         let can_lead = |name: &Name| {
             if *name == self.me {
@@ -120,18 +120,18 @@ impl Peers {
         }
     }
 
-    /// Stores a member's status; returns whether it is new.
+    /// Stores a member's Paxos status. Returns true if the status changed.
     pub(super) fn record(&mut self, from: &Name, status: Status) -> bool {
         self.statuses.insert(from.clone(), status.clone()) != Some(status)
     }
 
-    /// Discards the status of a member that sent an implausibly high round, and bars it from leading.
+    /// Discards the status of a member that sent an implausibly high Paxos round, and bars it from leading.
     pub(super) fn round_too_high(&mut self, from: &Name, now: Instant) {
         self.suspicions.raise(Suspicion::RoundTooHigh, from, now);
         self.statuses.remove(from);
     }
 
-    /// Records that a member failed to deliver a table, so that it is not used as a source for a while.
+    /// Records that a member failed to deliver an assignment table, so that it is not used as a source for a while.
     pub(super) fn undelivered(&mut self, from: &Name, now: Instant) {
         self.suspicions.raise(Suspicion::Undelivered, from, now);
     }
@@ -142,36 +142,36 @@ impl Peers {
             .expire(timers, now, |name| live.contains(name));
     }
 
-    /// The statuses of the members from which a table may be fetched.
+    /// The statuses of the members from which an assignment table may be fetched.
     fn sources(&self) -> impl Iterator<Item = (&Name, &Status)> {
         let all = self.statuses.iter();
         all.filter(|(name, _)| !self.suspicions.has(Suspicion::Undelivered, name))
     }
 
-    /// Whether a member claims to have this table.
+    /// Whether a member claims to have this assignment table version.
     pub(super) fn claims(&self, name: &Name, version: &Version) -> bool {
         let status = self.statuses.get(name);
         status.is_some_and(|s| s.held == *version || s.agreed == *version)
     }
 
-    /// A member that has accepted the table `version` and can be asked for it.
+    /// A member that has accepted the assignment table `version` and can be asked for it.
     pub(super) fn holder(&self, version: &Version) -> Option<&Name> {
         let (name, _) = self.sources().find(|(_, s)| s.held == *version)?;
         Some(name)
     }
 
-    /// Whether a majority has accepted the table `version`, assuming that this member has.
+    /// Whether a majority has accepted the assignment table `version`, assuming that this member has.
     pub(super) fn majority_holds(&self, version: &Version) -> bool {
         let holders = self.statuses.values().filter(|s| s.held == *version);
         self.is_majority(1 + holders.count())
     }
 
-    /// Whether some member knows this table to be agreed.
+    /// Whether some member knows this assignment table version to be agreed.
     pub(super) fn is_agreed(&self, version: &Version) -> bool {
         self.statuses.values().any(|s| s.agreed == *version)
     }
 
-    /// The leader and the table version that it proposes, unless this member leads.
+    /// The leader and the assignment table version that it proposes, unless this member leads.
     pub(super) fn offer(&self) -> Option<(&Name, &Version)> {
         let leader = self.other_leader()?;
         Some((leader, &self.statuses.get(leader)?.held))
@@ -184,7 +184,8 @@ impl Peers {
         Some((name, &status.agreed))
     }
 
-    /// The newest table version among the members that promised `ballot`, once they are a majority. Counts this member, which holds `own`.
+    /// The newest assignment table version among the members that promised `ballot`, once they are a majority. Counts this member, which
+    /// holds `own`.
     pub(super) fn newest_promised<'a>(
         &'a self,
         ballot: &Ballot,
@@ -196,8 +197,8 @@ impl Peers {
         held.into_iter().max().filter(|_| is_enough)
     }
 
-    /// Whether members that promised a higher ballot are needed for a majority. They accept nothing under this one. If they are not
-    /// needed, they learn what the others agree on.
+    /// Whether members that promised a higher Paxos ballot are needed for a majority. Those members reject proposals under `ballot`, but
+    /// still learn the agreed result.
     pub(super) fn is_outbid(&self, ballot: &Ballot) -> bool {
         let above = |name: &Name| {
             self.statuses
@@ -208,7 +209,7 @@ impl Peers {
         self.others().any(above) && !self.is_majority(1 + left)
     }
 
-    /// The round that the next ballot must exceed so that this member, which promised the round `own`, and enough others can promise
+    /// The Paxos round that the next ballot must exceed so that this member, which promised the round `own`, and enough others can promise
     /// it. A round that only a minority promised is exceeded if it is close.
     pub(super) fn round_to_outbid(&self, own: u64) -> u64 {
         let promised = |name: &Name| self.statuses.get(name).map_or(0, |s| s.promised.round);

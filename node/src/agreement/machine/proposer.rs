@@ -13,7 +13,7 @@ use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Name, Saved, T
 #[derive(Debug)]
 enum Role {
     Follower,
-    /// Collecting promises. Once a majority has promised, the proposer fetches the newest table among them.
+    /// Collecting promises. Once a majority has promised, the proposer fetches the newest assignment table among them.
     Preparing(Ballot),
     Leading(Term),
 }
@@ -21,11 +21,11 @@ enum Role {
 #[derive(Debug)]
 struct Term {
     ballot: Ballot,
-    /// The table that the allocator continued from.
+    /// The assignment table that the allocator continued from.
     base: Version,
-    /// Number of the last proposal, 0 before the first.
+    /// The number of the last proposal under this Paxos ballot, 0 before the first.
     number: u64,
-    /// An upper bound on the encoded size of the accepted table, in bytes.
+    /// An upper bound on the encoded size of the accepted assignment table, in bytes.
     size: usize,
     /// The allocator's latest result, queued until the current proposal is agreed.
     wanted: Option<Assignments>,
@@ -47,7 +47,7 @@ impl Proposer {
         Self { boot, role }
     }
 
-    /// The ballot for which promises are being collected.
+    /// The Paxos ballot for which promises are being collected.
     pub(super) fn preparing(&self) -> Option<&Ballot> {
         match &self.role {
             Role::Preparing(ballot) => Some(ballot),
@@ -55,7 +55,7 @@ impl Proposer {
         }
     }
 
-    /// The ballot under which tables are proposed.
+    /// The Paxos ballot under which assignment tables are proposed.
     pub(super) fn leading(&self) -> Option<&Ballot> {
         match &self.role {
             Role::Leading(term) => Some(&term.ballot),
@@ -63,7 +63,7 @@ impl Proposer {
         }
     }
 
-    /// The current ballot while preparing or leading. `None` for a follower.
+    /// The current Paxos ballot while preparing or leading. `None` for a follower.
     pub(super) fn ballot(&self) -> Option<&Ballot> {
         self.preparing().or(self.leading())
     }
@@ -72,9 +72,9 @@ impl Proposer {
         self.role = Role::Follower;
     }
 
-    /// Begins to collect promises for a ballot above the round `outbid`.
+    /// Begins to collect promises for a Paxos ballot above the round `outbid`.
     pub(super) fn prepare(&mut self, me: &Name, outbid: u64) -> Option<&Ballot> {
-        // Members would reject a round of `MAX_ROUND` or more. The state on disk is checked at start, so this cannot happen.
+        // Members would reject a Paxos round of `MAX_ROUND` or more. The state on disk is checked at start, so this cannot happen.
         self.role = if outbid >= MAX_ROUND - 1 {
             Role::Follower
         } else {
@@ -87,7 +87,7 @@ impl Proposer {
         self.preparing()
     }
 
-    /// Moves from preparing to leading, and returns the ballot. Returns `None` if the proposer was not preparing.
+    /// Moves from preparing to leading, and returns the Paxos ballot. Returns `None` if the proposer was not preparing.
     pub(super) fn lead(&mut self, base: &Version, held: &Table) -> Option<Ballot> {
         let ballot = self.preparing()?.clone();
         self.role = Role::Leading(Term {
@@ -111,7 +111,7 @@ impl Proposer {
         }
     }
 
-    /// The next table to propose, once the previous proposal is agreed.
+    /// The next assignment table to propose, once the previous proposal is agreed.
     pub(super) fn propose(&mut self, saved: &Saved) -> Option<Result<Table, TooLarge>> {
         let Role::Leading(term) = &mut self.role else {
             return None;
@@ -120,7 +120,8 @@ impl Proposer {
             return None;
         }
         let assignments = term.wanted.take()?;
-        // A base that is not known to be agreed is proposed again even if nothing is to change: some member may already have applied it.
+        // A base assignment table that is not known to be agreed is proposed again even if nothing is to change: some member may already
+        // have applied it.
         let settled = term.number > 0 || term.base == saved.agreed.version;
         if settled && saved.agreed.assignments == assignments {
             return None;

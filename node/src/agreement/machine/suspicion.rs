@@ -1,4 +1,4 @@
-//! Tracks the members that are temporarily distrusted as leader or as a source of tables.
+//! Tracks the members that are temporarily distrusted as leader or as a source of assignment tables.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -6,21 +6,21 @@ use std::time::Instant;
 use crate::agreement::table::Name;
 use crate::agreement::timers::Timers;
 
-/// How many status intervals a suspicion lasts unless it is confirmed.
+/// How many status intervals a member stays distrusted unless the cause recurs.
 const TTL_DIGESTS: u32 = 20;
 
-/// A reason to suspect a member.
+/// A reason to distrust a member as Paxos leader or as a source of assignment tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Suspicion {
     /// The member reports that it cannot write to disk, so it must not lead.
     CannotWrite,
-    /// The member sent an implausibly high round, so it must not lead.
+    /// The member sent an implausibly high Paxos round, so it must not lead.
     RoundTooHigh,
-    /// The member failed to deliver a table that it claims to have, so its claims do not trigger a fetch.
+    /// The member failed to deliver an assignment table that it claims to have, so its claims do not trigger a fetch.
     Undelivered,
 }
 
-/// Suspicions, each with the time of its last confirmation.
+/// The distrusted members, each with the cause and when it was last seen.
 #[derive(Debug, Default)]
 pub(super) struct Suspicions(BTreeMap<(Suspicion, Name), Instant>);
 
@@ -42,7 +42,7 @@ impl Suspicions {
         self.has(Suspicion::CannotWrite, name) || self.has(Suspicion::RoundTooHigh, name)
     }
 
-    /// The members with this suspicion.
+    /// The members that are distrusted for the reason `suspicion`.
     pub(super) fn of(&self, suspicion: Suspicion) -> impl Iterator<Item = &Name> {
         let with = self.0.keys().filter(move |(d, _)| *d == suspicion);
         with.map(|(_, name)| name)

@@ -9,16 +9,16 @@ use super::view::{AddressStatus, EndpointCount, ServiceState, ServiceStatus};
 use crate::authority::Allocation;
 use crate::report::{decide, endpoints};
 
-/// Whether the addresses of a Service are in a kernel.
+/// Whether a Service's IPs are programmed in the node's kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Programmed {
-    /// They are.
+    /// The Service is fully programmed.
     Yes,
-    /// Not yet.
+    /// The Service is not fully programmed yet.
     No,
-    /// Another proxy serves the traffic, so only the external addresses matter here.
+    /// Another proxy serves the traffic, so only the VIPs matter here.
     Elsewhere,
-    /// Whoever builds the status cannot know it, for this reason.
+    /// The caller cannot see a node's kernel. Holds the message to show instead.
     Unasked(&'static str),
 }
 

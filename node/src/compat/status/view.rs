@@ -1,4 +1,4 @@
-//! The released types for reading `ferrolb status -o json`. They ignore fields that were added later.
+//! The stable public types for reading `ferrolb status -o json`. They ignore fields that were added later.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,28 +26,28 @@ pub struct NodeStatus {
     pub node: String,
     /// The version of ferrolb.
     pub version: String,
-    /// `ipvs`, `nftables`, or `none` for a node that only announces.
+    /// The proxy mode: `ipvs`, `nftables`, or `none` for a node that only announces.
     pub proxy: String,
-    /// Why it is that one, unless it was asked for by name.
+    /// Why the proxy mode was chosen. `None` if it was set explicitly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy_reason: Option<String>,
-    /// The node's view of the others has settled.
+    /// Whether this agent has learnt each VIP's owner since it started.
     pub settled: bool,
-    /// The known nodes.
+    /// The nodes that run an agent, as this node sees them.
     pub members: Vec<MemberStatus>,
-    /// Only from `ferrolb control-plane`, which has no Services.
+    /// The control-plane VIP's status. Set only by `ferrolb control-plane`, which has no Services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_plane: Option<ControlPlaneStatus>,
-    /// Its BGP peers.
+    /// The node's BGP peers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<PeerStatus>,
-    /// What the speaker has done since its start, and how late its loop has ever been.
+    /// The speaker's counters since startup, including its longest loop delay.
     #[serde(default)]
     pub speaker: Counters,
-    /// How many ARP requests and neighbour solicitations it has answered, for up to 1,000 of the addresses that it announces.
+    /// The number of ARP requests and neighbour solicitations answered, for up to 1,000 of the VIPs that the node announces.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub answered: BTreeMap<IpAddr, u64>,
-    /// What a firewall may drop, although too few clients have tried to be sure. The key is `IPv4` or `IPv6`.
+    /// Messages about suspected firewall drops, where too few clients have tried to be sure. The key is `IPv4` or `IPv6`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub firewall: BTreeMap<String, String>,
     /// The Services that have lost new connections through this node lately. The key is `NAMESPACE/NAME`.
@@ -55,17 +55,17 @@ pub struct NodeStatus {
     pub losses: BTreeMap<String, LossStatus>,
     /// Services, sorted by namespace and name.
     pub services: Vec<Arc<ServiceStatus>>,
-    /// How full the pools are. An agent of version 0.1 does not say.
+    /// The usage of each pool. Agents of version 0.1 do not report it.
     #[serde(default)]
     pub pools: Vec<PoolUsage>,
-    /// What is wrong with the input and with the kernel.
+    /// The node's current problems, such as invalid objects and kernel errors.
     pub problems: Vec<Problem>,
-    /// What works less well than it could, although every address is served.
+    /// Notes about suboptimal conditions that do not prevent any VIP from being served.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
-/// What an agent answers at its socket: a [`NodeStatus`], to which no field can be added, and more. Internal.
+/// An agent's response on its status socket: the frozen [`NodeStatus`], plus the fields added since. Internal.
 #[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -74,62 +74,62 @@ pub struct AgentStatus {
     /// Not deserialised here: readers parse the same JSON again as a [`NodeStatus`].
     #[serde(flatten, skip_deserializing)]
     pub(crate) node: NodeStatus,
-    /// Other nodes can hand connections back to this one.
+    /// Whether a VIP's new owner can forward existing TCP connections back to this node.
     #[serde(default)]
     pub hand_back: bool,
-    /// How many connections of its former addresses still pass the node, once it announces none and has counted them.
+    /// The number of connections to former VIPs that still pass through the node. Set once the node announces no VIP and has counted them.
     #[serde(default = "none_kept")]
     pub kept_connections: Option<usize>,
-    /// Its proxy has not ended its first pass.
+    /// Whether the node's proxy has yet to finish its first sync.
     #[serde(default)]
     pub is_proxy_starting: bool,
-    /// The agent announces addresses itself, and does not leave that to MetalLB.
+    /// Whether the agent announces VIPs itself, rather than leaving that to MetalLB.
     #[serde(default)]
     pub announces: bool,
     /// The agent has the BGP sessions itself, and does not leave them to MetalLB.
     #[serde(default)]
     pub speaks_bgp: bool,
-    /// With `--coexist`: it reaches the API server without a ClusterIP.
+    /// Whether the agent reaches the API server without a ClusterIP. Applies with `--coexist`.
     #[serde(default)]
     pub knows_server: bool,
 }
 
-/// The default for an older agent: without hand-back, it keeps no connections.
+/// The default `kept_connections` for an older agent, through which no connections pass once its VIPs have moved.
 fn none_kept() -> Option<usize> {
     Some(0)
 }
 
-/// The address of a control plane, as one member sees it.
+/// The status of the control-plane VIP, as one member sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ControlPlaneStatus {
-    /// The address.
+    /// The control-plane VIP.
     pub address: IpAddr,
-    /// The member that has it.
+    /// The member that holds the VIP.
     pub holder: Option<String>,
-    /// How the API server of each member that is heard has last answered.
+    /// The latest API server state of each live member.
     pub api_servers: BTreeMap<String, ApiServerState>,
 }
 
 /// How an API server answers at `/readyz`. A greater value is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ApiServerState {
-    /// It takes no connection.
+    /// The API server accepts no connections.
     Down,
-    /// It takes connections, and says that it is not ready or nothing at all.
+    /// The API server accepts connections, but reports that it is not ready or does not respond.
     Unready,
-    /// It answers, but tells only those with credentials whether it is ready.
+    /// The API server responds with 401 or 403, so its readiness is unknown.
     Listening,
-    /// It is ready.
+    /// The API server reports that it is ready.
     Ready,
 }
 
-/// The new connections that a Service loses.
+/// A report of failed new connections to a Service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossStatus {
-    /// Whether the loss counts as a problem. If not, there were too few attempts, or it may be intended.
+    /// Whether the failed connections count as a problem. If not, there were too few attempts, or the failures may be intended.
     pub problem: bool,
-    /// How many are lost and where, and the likely causes.
+    /// A message with the number of failed connections, where they fail, and the likely causes.
     pub message: String,
 }
 
@@ -141,7 +141,7 @@ pub struct ClusterStatus {
     pub server: String,
     /// The version of ferrolb.
     pub version: String,
-    /// The controller that assigns the addresses. `None`: that is not known.
+    /// The leading controller, which assigns the VIPs. `None` if unknown.
     pub controller: Option<Controller>,
     /// The nodes, sorted by name.
     pub nodes: Vec<ClusterNode>,
@@ -149,19 +149,19 @@ pub struct ClusterStatus {
     pub services: Vec<ServiceStatus>,
     /// How full the pools are.
     pub pools: Vec<PoolUsage>,
-    /// What is wrong with the objects.
+    /// The problems with the objects, and those that live agents and the live controller report.
     pub problems: Vec<Problem>,
 }
 
-/// The controller in charge of a cluster's addresses.
+/// The cluster's leading controller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Controller {
-    /// Its name. `None`: the last one has shut down.
+    /// The leading controller's name. `None` if the last leader has shut down.
     pub name: Option<String>,
-    /// Its version, if known.
+    /// The leading controller's ferrolb version, if known.
     pub version: Option<String>,
-    /// How many seconds ago it was last heard, if ever.
+    /// Seconds since the leader election Lease was last renewed, if ever.
     pub heard_seconds_ago: Option<u64>,
 }
 
@@ -171,27 +171,27 @@ pub struct Controller {
 pub struct ClusterNode {
     /// The node's name.
     pub name: String,
-    /// How many addresses the node announces.
+    /// How many VIPs the node announces.
     pub addresses: usize,
-    /// Whether an agent runs there.
+    /// Whether an agent runs on the node.
     pub agent: Agent,
-    /// The version of its agent, if known.
+    /// The version of the node's agent, if known.
     pub version: Option<String>,
-    /// `ipvs`, `nftables` or `none`, if its agent says so.
+    /// The proxy mode (`ipvs`, `nftables` or `none`), if the agent reports it.
     pub proxy: Option<String>,
-    /// Why it is that one, unless it was asked for by name.
+    /// Why the proxy mode was chosen. `None` if it was set explicitly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_reason: Option<String>,
-    /// How many seconds ago its agent was last heard, if ever.
+    /// Seconds since the node's agent last renewed its Lease, if ever.
     pub heard_seconds_ago: Option<u64>,
 }
 
 /// Whether an agent runs on a node, according to the Lease that it renews.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum Agent {
-    /// It renews its Lease.
+    /// The agent is renewing its Lease.
     Alive,
-    /// It has not renewed its Lease for too long.
+    /// The agent has not renewed its Lease for too long.
     Gone,
     /// The node has no Lease: an agent never ran there.
     None,
@@ -199,19 +199,19 @@ pub enum Agent {
     Unknown,
 }
 
-/// A known node.
+/// A node that runs an agent, as seen by the reporting node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
     /// The node's name.
     pub name: String,
-    /// How this node sees it.
+    /// The member's liveness, as seen by the reporting node.
     pub state: Status,
-    /// Other nodes take over its addresses.
+    /// Whether the member is draining, so that other nodes take over its VIPs.
     pub draining: bool,
-    /// How many addresses the node announces.
+    /// How many VIPs the node announces.
     pub addresses: usize,
-    /// This node allocates addresses and places orphans.
+    /// Whether this is the elected leader, which chooses owners for unowned VIPs and, in standalone mode, allocates IPs.
     pub elected: bool,
 }
 
@@ -220,15 +220,15 @@ pub struct MemberStatus {
 pub enum ServiceState {
     /// The Service has its addresses, and they are programmed and (if external) announced.
     Serving,
-    /// Something is in progress or missing; the reason says what.
+    /// The Service is not served yet. Its `reason` names the missing step.
     Pending,
-    /// The Service can't have what it asks for; what it had before stays in service.
+    /// The Service's request cannot be met. Its previous IPs stay in service.
     Refused,
-    /// There is nothing to do for the Service (it is headless, an alias, or another proxy's).
+    /// There is nothing to do for the Service (it is headless, of type ExternalName, or handled by another proxy).
     Ignored,
 }
 
-/// A Service.
+/// The status of one Service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceStatus {
@@ -238,70 +238,70 @@ pub struct ServiceStatus {
     /// `ClusterIP`, `NodePort`, `LoadBalancer` or `ExternalName`. `None`: the Service could not be read.
     #[serde(rename = "type")]
     pub service_type: Option<ServiceType>,
-    /// Its ClusterIPs.
+    /// The Service's ClusterIPs.
     pub cluster_ips: Box<[IpAddr]>,
-    /// Its external addresses, and which node announces each.
+    /// The Service's VIPs, and the node that announces each.
     pub addresses: Box<[AddressStatus]>,
-    /// The addresses in its `spec.externalIPs` that are not among those, and who answers for each.
+    /// The IPs in `spec.externalIPs` that are not also the Service's VIPs, and the node that answers for each.
     #[serde(default, skip_serializing_if = "<[ExternalIpStatus]>::is_empty")]
     pub external_ips: Box<[ExternalIpStatus]>,
-    /// Its ports, as kubectl prints them: `80:30080/TCP`.
+    /// The Service's ports, as kubectl prints them: `80:30080/TCP`.
     pub ports: Box<[SmolStr]>,
-    /// The clients that may use its external addresses. A family without a range has no limit.
+    /// The client source ranges that may use the Service's VIPs. A family without a range is unrestricted.
     #[serde(default, skip_serializing_if = "<[IpNet]>::is_empty")]
     pub source_ranges: Box<[IpNet]>,
-    /// Where this node steers its packets, with direct forwarding. A cluster's view does not know that.
+    /// Where this node steers the Service's packets with direct forwarding (DSR). Empty in the cluster-wide view.
     #[serde(default, skip_serializing_if = "<[DirectStatus]>::is_empty")]
     pub direct: Box<[DirectStatus]>,
-    /// The endpoints that this node leaves out, by their nodes, which it cannot reach. A cluster's view does not know that.
+    /// The endpoints that this node excludes because their nodes are unreachable, by node. Empty in the cluster-wide view.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: LeftOut,
-    /// The pool of its external addresses.
+    /// The pool that the Service's VIPs come from.
     pub pool: Option<SmolStr>,
     /// How many endpoints are used in total, and on this node.
     pub endpoints: EndpointCount,
-    /// Its state.
+    /// The Service's overall state.
     pub state: ServiceState,
-    /// The reason for this state.
+    /// The reason for the Service's `state`.
     pub reason: Reason,
-    /// The reason as a sentence.
+    /// A human-readable explanation of `reason`.
     pub message: String,
 }
 
-/// An external address.
+/// The announcement status of one VIP.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AddressStatus {
-    /// The address.
+    /// The VIP.
     pub ip: IpAddr,
-    /// The node that announces it.
+    /// The node that announces the VIP on layer 2.
     pub node: Option<Arc<str>>,
-    /// The interfaces on which it is announced, if known: a node knows only its own.
+    /// The interfaces on which the VIP is announced, if known: a node knows only its own.
     #[serde(default)]
     pub interfaces: Arc<[String]>,
-    /// `Announced`, `Programmed` if it needs no announcement, or why this node does not announce it if none does.
+    /// `Announced`, or `Programmed` if the VIP needs no announcement. If no node announces the VIP, why this node does not.
     pub reason: Reason,
-    /// Why this node may not announce it. `None`: it may, or this is the view of a cluster.
+    /// Why this node may not announce the VIP. `None` if it may, and in the cluster-wide view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub barred: Option<Reason>,
-    /// What BGP does with it, if a BGPAdvertisement selects it. The other fields are about layer 2.
+    /// The VIP's BGP route status, if a BGPAdvertisement selects it. The other fields are about layer 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bgp: Option<Arc<RouteStatus>>,
 }
 
 impl AddressStatus {
-    /// Whether a node or an API server has it, and a pool lends it to Services. It needs no announcement.
+    /// Whether the VIP is a node or API server IP that a pool lends to Services, and so needs no announcement.
     #[doc(hidden)]
     pub fn is_lent(&self) -> bool {
         self.reason == Reason::Programmed
     }
 
-    /// Whether a node announces it, on layer 2 or by BGP.
+    /// Whether a node announces the VIP, on layer 2 or by BGP.
     pub fn is_announced(&self) -> bool {
         self.node.is_some() || self.bgp.as_ref().is_some_and(|route| route.is_announced())
     }
 
-    /// Who announces it, as a part of a sentence: "by a", or "by BGP to router".
+    /// The VIP's announcers, as a message fragment: "by NODE", or "by BGP to PEER".
     pub fn announcers(&self) -> Option<String> {
         if self.is_lent() {
             return Some("by the machine that has it".to_owned());
@@ -321,20 +321,20 @@ impl AddressStatus {
     }
 }
 
-/// An address in `spec.externalIPs`. It has no part in the state of its Service, because a router may send it to the nodes.
+/// The status of an IP in `spec.externalIPs`. It does not affect the Service's state, because a router may route the IP to the nodes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExternalIpStatus {
-    /// The address.
+    /// The external IP.
     pub ip: IpAddr,
-    /// The node that announces it.
+    /// The node that announces the external IP.
     pub node: Option<Arc<str>>,
-    /// The interfaces on which it is announced, if known: a node knows only its own.
+    /// The interfaces on which the IP is announced, if known: a node knows only its own.
     #[serde(default)]
     pub interfaces: Arc<[String]>,
-    /// Whether a node announces it or has it on an interface. `None`: this is the view of a cluster.
+    /// Whether a node announces the IP or has it on an interface. `None` in the cluster-wide view.
     pub answered: Option<bool>,
-    /// Who answers for it, or why no node does and what to do.
+    /// A message that names the node that answers for the IP, or gives the cause and the fix if none does.
     pub message: String,
 }
 
@@ -344,10 +344,10 @@ pub struct ExternalIpStatus {
 pub struct EndpointCount {
     /// Endpoints that take new connections.
     pub used: u32,
-    /// How many of those are on this node. A cluster's view has no such number.
+    /// The number of `used` endpoints on this node. `None` in the cluster-wide view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<u32>,
-    /// All endpoints.
+    /// The number of the Service's endpoints, ready or not.
     pub total: u32,
     /// Endpoints that are ready, whether or not they have a port for the Service.
     #[serde(default)]

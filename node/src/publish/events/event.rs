@@ -2,7 +2,7 @@
 
 use ferrolb_api::ObjectKey;
 
-/// One event about a Service, or about many.
+/// One Kubernetes event about a Service, or about many.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Event {
     /// The Service that the event is about. `None` attaches the event to this Node, as for a summary of several Services.

@@ -14,7 +14,7 @@ const MAX_NAMED_SERVICES: usize = 3;
 #[derive(Debug, Default)]
 pub(super) struct Merged {
     count: usize,
-    /// The first few Services, each with its message.
+    /// The first few Services in the aggregated event, each with its message.
     first: Vec<(ObjectKey, String)>,
 }
 

@@ -28,14 +28,14 @@ use crate::publish::changes::StatusChanges;
 use crate::report::cache::{Entries, Entry, Refused};
 use crate::report::model::{ServiceState, ServiceStatus};
 
-/// A problem is reported once it has lasted this long.
+/// How long a Service's problem must last before it gets a Warning event.
 const FAULT_REPORT_DELAY: Duration = Duration::from_secs(10);
 /// The burst size of the event rate limit.
 const MAX_EVENT_BURST: u32 = 100;
 /// After a full burst, one more event is allowed per this interval.
 const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The part of the burst that is reserved for aggregated events when not all individual events fit.
+/// The part of the event rate limit's burst that is reserved for aggregated events when not all individual events fit.
 const RESERVED_FOR_MERGED: u32 = 10;
 
 /// The warnings among these events as lines for the log, one for each cause.
@@ -78,15 +78,15 @@ pub(super) struct Reporter {
     unreported: Announced,
     /// The current fault of each Service that this node reports on.
     faults: BTreeMap<ObjectKey, Fault>,
-    /// Faults that have not lasted long enough to be reported, oldest first.
+    /// Service faults that have not lasted long enough to be reported, oldest first.
     recent: BTreeSet<(Instant, ObjectKey)>,
-    /// Faults that have lasted long enough and have not been reported yet.
+    /// Services whose fault has lasted for `FAULT_REPORT_DELAY` but has no event yet.
     lasting: BTreeSet<ObjectKey>,
     /// Services whose last warning no longer applies, but which are not served yet.
     cleared: BTreeSet<ObjectKey>,
     /// Services that are served again, which has not been reported yet.
     ended: BTreeSet<ObjectKey>,
-    /// This node was elected and settled at the last call.
+    /// Whether this node reported cluster-wide problems, as the elected leader, at the last call of `report`.
     speaks: bool,
     /// The kind and subject of each current problem of the proxy that has had its event.
     of_proxy: BTreeSet<(String, Subject)>,
@@ -113,8 +113,8 @@ impl Reporter {
         }
     }
 
-    /// An event for each new problem about a kube-proxy on this node, lost connections, or an unreachable node. All nodes see
-    /// an unreachable node, so only the elected one reports it.
+    /// An event for each new problem about a kube-proxy on this node, lost connections, or an unreachable node. All nodes see an
+    /// unreachable node, so only the elected leader reports it.
     pub(super) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) -> Vec<Event> {
         let known = std::mem::take(&mut self.of_proxy);
         let mut events = Vec::new();
@@ -178,7 +178,7 @@ impl Reporter {
         events
     }
 
-    /// When the next fault will have lasted long enough, or when a postponed event may be reported.
+    /// When the next Service fault will have lasted for `FAULT_REPORT_DELAY`, or when a rate-limited event may be reported.
     pub(super) fn due(&self) -> Option<Instant> {
         let may = self.refilled + REFILL_INTERVAL;
         let behind =
@@ -358,8 +358,8 @@ impl Reporter {
     }
 }
 
-/// Whether the Service has a problem that this node must report. `speaks` includes cluster-wide problems. Problems that the controller
-/// reports are excluded.
+/// Whether the Service has a problem that this node must report. `speaks`: this node is the leader, so it also reports cluster-wide
+/// problems. Problems that the controller reports are excluded.
 fn has_fault(entry: &Entry, speaks: bool) -> bool {
     let service = &entry.status;
     match service.state {

@@ -9,7 +9,7 @@ use tracing::{debug, warn};
 
 use super::event::Event;
 
-/// The name under which nodes report events.
+/// The `reportingComponent` of the agents' Kubernetes events.
 const REPORTING_COMPONENT: &str = "ferrolb-node";
 /// The capacity of the event queue. Further events are dropped.
 const MAX_QUEUED_EVENTS: usize = 256;

@@ -33,26 +33,28 @@ pub(super) struct Announcement {
     pub(super) via: Vec<String>,
 }
 
-/// The status objects that should exist, and those that should not, by name.
+/// The ServiceL2Status or ServiceBGPStatus objects that should exist, and those that should not, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DesiredObjects {
-    /// The uid of this node's Node object, which owns the objects: they are deleted together with it.
+    /// The uid of this node's Node object, which owns the ServiceL2Status and ServiceBGPStatus objects: they are deleted together with the
+    /// Node.
     pub(super) owner: Option<String>,
-    /// The status objects that this node should write, by name.
+    /// The ServiceL2Status or ServiceBGPStatus objects that this node should write, by name.
     pub(super) own: BTreeMap<String, Announcement>,
-    /// The names of the status objects to delete, because no node announces their VIPs.
+    /// The names of the ServiceL2Status objects to delete, because no node announces their VIPs.
     pub(super) orphaned: BTreeSet<String>,
 }
 
-/// Changes to the desired status objects, by name. `None` means that the object is now neither this node's nor orphaned.
+/// Changes to the desired ServiceL2Status or ServiceBGPStatus objects, by name. `None` means that this node no longer owns the object, and
+/// does not consider it orphaned.
 pub(super) type Changes = Delta<String, DesiredObject>;
 
-/// The desired state of one status object.
+/// The desired state of one ServiceL2Status or ServiceBGPStatus.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DesiredObject {
-    /// This node should write the object.
+    /// This node should write the ServiceL2Status or ServiceBGPStatus.
     Own(Announcement),
-    /// The object should be deleted, whichever node wrote it.
+    /// No node announces the VIPs, so the ServiceL2Status should be deleted, whichever node wrote it.
     Orphaned,
 }
 
@@ -61,7 +63,7 @@ pub(super) enum DesiredObject {
 enum Announcer {
     /// This node announces the VIPs.
     Me(Announcement),
-    /// No node has announced the VIPs since the given time. Only the elected member tracks this.
+    /// No node has announced the VIPs since the given time. Only the elected leader tracks this.
     Nobody(Instant),
 }
 
@@ -69,16 +71,16 @@ enum Announcer {
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
     services: BTreeMap<ObjectKey, BTreeMap<String, Announcer>>,
-    /// The objects whose VIPs have had no announcer for less than `ORPHAN_TIMEOUT`, oldest first.
+    /// The ServiceL2Status objects whose VIPs have had no announcer for less than `ORPHAN_TIMEOUT`, oldest first.
     waiting: BTreeSet<(Instant, String)>,
     elected: bool,
-    /// Changes that have not been returned yet, because this node had not settled.
+    /// ServiceL2Status changes, held back until this agent has learnt each VIP's owner.
     changes: Changes,
 }
 
 impl Announcements {
     /// Returns the changes to the desired ServiceL2Status objects. Call this after every status change, and at [`Announcements::due`].
-    /// Returns nothing until this node has settled, and then all changes at once.
+    /// Returns nothing until this node has learnt each VIP's owner, and then all changes at once.
     pub(super) fn wanted(&mut self, news: StatusChanges<'_>, now: Instant) -> Changes {
         let elected = news.elected;
         if self.elected != elected {
@@ -103,7 +105,7 @@ impl Announcements {
         std::mem::take(&mut self.changes)
     }
 
-    /// When the next object will have been without an announcer for long enough.
+    /// When the next ServiceL2Status will have been without an announcer for `ORPHAN_TIMEOUT`.
     pub(super) fn due(&self) -> Option<Instant> {
         self.waiting
             .first()

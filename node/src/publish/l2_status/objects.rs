@@ -33,13 +33,13 @@ pub(super) struct ListedObject {
 
 /// Access to ServiceL2Status or ServiceBGPStatus objects.
 pub(super) trait Objects: Sync {
-    /// Lists the objects labelled with the node name `of`, or all objects for `None`.
+    /// Lists the ServiceL2Status or ServiceBGPStatus objects labelled with the node name `of`, or all objects for `None`.
     fn list(
         &self,
         of: Option<&str>,
     ) -> impl Future<Output = Result<Vec<ListedObject>, Error>> + Send;
 
-    /// Creates an object without a status and returns its uid. `owner`: the uid of this node's Node object.
+    /// Creates a ServiceL2Status or ServiceBGPStatus without a status and returns its uid. `owner`: the uid of this node's Node object.
     fn create(
         &self,
         node: &str,
@@ -48,7 +48,7 @@ pub(super) trait Objects: Sync {
         owner: Option<&str>,
     ) -> impl Future<Output = Result<String, Error>> + Send;
 
-    /// Writes an object's status.
+    /// Writes the `status` of a ServiceL2Status or ServiceBGPStatus.
     fn show(
         &self,
         node: &str,
@@ -56,7 +56,7 @@ pub(super) trait Objects: Sync {
         announcement: &Announcement,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Deletes an object. If a uid is given, deletes the object only if it has this uid.
+    /// Deletes a ServiceL2Status or ServiceBGPStatus. If a uid is given, deletes the object only if it has this uid.
     fn delete(
         &self,
         name: &str,

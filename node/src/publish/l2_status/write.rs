@@ -23,10 +23,10 @@ mod tests;
 
 /// The backoff after a failed reconciliation pass.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// How often the status objects are relisted, in case one was deleted.
+/// How often the ServiceL2Status or ServiceBGPStatus objects are relisted, in case one was deleted.
 const RELIST_INTERVAL: Duration = Duration::from_secs(300);
 
-/// A handle that sends the desired status objects to the background reconciler.
+/// A handle that sends the desired ServiceL2Status or ServiceBGPStatus objects to the background reconciler.
 #[derive(Debug)]
 pub(crate) struct Writer {
     changes: delta::Sender<String, DesiredObject>,
@@ -37,8 +37,8 @@ pub(crate) struct Writer {
 type Owner = Option<String>;
 
 impl Writer {
-    /// Starts the reconciler for this node's status objects, in the namespace of MetalLB's objects. Nothing is written until `may_write`
-    /// has completed and [`Writer::want`] has been called.
+    /// Starts the reconciler for this node's ServiceL2Status or ServiceBGPStatus objects, in the namespace of MetalLB's objects. Nothing is
+    /// written until `may_write` has completed and [`Writer::want`] has been called.
     pub(crate) fn start(
         client: Client,
         namespace: &str,
@@ -59,7 +59,7 @@ impl Writer {
         Self { changes, owner }
     }
 
-    /// Queues changes to the desired status objects. `owner` is the UID of this node's Node object.
+    /// Queues changes to the desired ServiceL2Status or ServiceBGPStatus objects. `owner` is the UID of this node's Node object.
     pub(in crate::publish) fn want(&self, changes: Changes, owner: Option<&str>) {
         self.changes.send(changes);
         self.owner.send_if_modified(|old| {
@@ -72,7 +72,7 @@ impl Writer {
     }
 }
 
-/// A status object that this node has created.
+/// A ServiceL2Status or ServiceBGPStatus that this node has created.
 #[derive(Debug)]
 struct OwnObject {
     uid: String,
@@ -84,25 +84,26 @@ struct OwnObject {
 
 type OwnObjects = BTreeMap<String, OwnObject>;
 
-/// The cached state of the status objects on the API server.
+/// The cached state of the ServiceL2Status or ServiceBGPStatus objects on the API server.
 #[derive(Debug, Default)]
 struct ObjectCache {
-    /// This node's status objects, by name.
+    /// This node's ServiceL2Status or ServiceBGPStatus objects, by name.
     held: OwnObjects,
-    /// When this node's objects were last listed.
+    /// When this node's ServiceL2Status or ServiceBGPStatus objects were last listed.
     listed: Option<Instant>,
-    /// The names of the orphaned objects that are already deleted or were not found.
+    /// The names of the orphaned ServiceL2Status objects that are already deleted or were not found.
     orphaned: BTreeSet<String>,
 }
 
 impl ObjectCache {
-    /// When this node's objects must be listed again. Changes in the meantime do not postpone it.
+    /// When this node's ServiceL2Status or ServiceBGPStatus objects must be listed again. Changes in the meantime do not postpone the
+    /// relist.
     fn due(&self) -> Option<Instant> {
         self.listed.map(|listed| listed + RELIST_INTERVAL)
     }
 }
 
-/// The first API error in a pass. The pass continues with the other objects, whereas any other kind of error ends it.
+/// The first API server rejection in a reconciliation. The other objects are still reconciled; any other kind of error aborts.
 #[derive(Debug, Default)]
 struct FirstRefusal(Option<Error>);
 
@@ -200,7 +201,7 @@ impl<O: Objects> Reconciler<O> {
             cache.orphaned.clone_from(&wanted.orphaned);
         }
         for (name, announcement) in &wanted.own {
-            // An object that still belongs to another Node is one that could not be deleted.
+            // Skip a status object that is still owned by an earlier Node object: deleting it has failed.
             if held.get(name).is_none_or(|held| held.owner == wanted.owner) {
                 let owner = wanted.owner.as_deref();
                 refused.note(self.put(held, name, announcement, owner).await)?;
@@ -209,7 +210,7 @@ impl<O: Objects> Reconciler<O> {
         refused.0.map_or(Ok(()), Err)
     }
 
-    /// Deletes the `orphaned` objects, whichever node owns them. Returns the names that could not be deleted.
+    /// Deletes the `orphaned` ServiceL2Status objects, whichever node owns them. Returns the names that could not be deleted.
     async fn delete_orphans(
         &self,
         orphaned: &BTreeSet<String>,
@@ -249,7 +250,7 @@ impl<O: Objects> Reconciler<O> {
             }
         }
         match self.objects.show(&self.node, name, announcement).await {
-            // The object was deleted in the meantime.
+            // The status object was deleted in the meantime, so create it again.
             Err(Error::Api(status)) if status.is_not_found() => {
                 held.remove(name);
                 let made = self.create(name, announcement, owner).await?;
@@ -264,7 +265,7 @@ impl<O: Objects> Reconciler<O> {
         Ok(())
     }
 
-    /// Lists this node's status objects, including those written before a restart.
+    /// Lists this node's ServiceL2Status or ServiceBGPStatus objects, including those written before a restart.
     async fn list(&self) -> Result<OwnObjects, Error> {
         let found = self.objects.list(Some(&self.node)).await?;
         // Two long node names may map to the same label value.
@@ -284,7 +285,7 @@ impl<O: Objects> Reconciler<O> {
         Ok(held.collect())
     }
 
-    /// Creates an object, replacing one of another announcer.
+    /// Creates a ServiceL2Status or ServiceBGPStatus, replacing the previous announcer's.
     async fn create(
         &self,
         name: &str,
@@ -306,7 +307,7 @@ impl<O: Objects> Reconciler<O> {
         })
     }
 
-    /// Deletes an object. It is not an error if the object is gone or has been replaced.
+    /// Deletes a ServiceL2Status or ServiceBGPStatus. It is not an error if the object is gone or has been replaced.
     async fn delete(&self, name: &str, uid: Option<&str>) -> Result<(), Error> {
         match self.objects.delete(name, uid).await {
             Err(Error::Api(status)) if status.is_not_found() => Ok(()),
