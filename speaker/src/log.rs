@@ -1,4 +1,4 @@
-//! Keeps the log short: one line for each cause and not for each address, and no line again too soon. Pure.
+//! Limits log volume: groups VIPs into one line per cause, and rate-limits repeated lines. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use ferrolb_api::internal::abridged;
 
-/// How long after a line the next one for any cause is due. New addresses wait for it.
+/// The minimum time between batches of log lines. VIPs added meanwhile wait for the next batch.
 const ADDRESS_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// How long after a line a [`RateLimit`] allows the same one again.
+/// How long after a log line a [`RateLimit`] allows the same one again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// How many addresses a line names.
+/// The maximum number of IPs listed in one log line.
 const MAX_NAMED_ADDRESSES: usize = 5;
 
 /// Addresses by cause that have not been logged yet.
@@ -31,7 +31,7 @@ impl<C> Default for AddressLog<C> {
 }
 
 impl<C: Ord> AddressLog<C> {
-    /// Adds an address to a cause.
+    /// Queues an IP to be logged under `cause`.
     pub(crate) fn add(&mut self, cause: C, address: IpAddr) {
         self.waiting.entry(cause).or_default().insert(address);
     }
@@ -58,7 +58,7 @@ impl<K> Default for RateLimit<K> {
 }
 
 impl<K: Ord> RateLimit<K> {
-    /// Whether to log this now: it was not logged recently.
+    /// Returns true, and records the time, if no line of this `kind` was logged recently.
     pub(crate) fn allows(&mut self, kind: K, now: Duration) -> bool {
         let last = self.0.get(&kind);
         let due = last.is_none_or(|at| now.saturating_sub(*at) >= REPEAT_INTERVAL);

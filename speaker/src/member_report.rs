@@ -12,8 +12,8 @@ use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 
 /// The version of the encoding.
 const VERSION: u8 = 1;
-/// The maximum number of routers that fit in a report. Other members do not learn of further sessions, and so withdraw no route
-/// because of them.
+/// The maximum number of BGP routers that fit in a report. Other members do not learn of further sessions, and so withdraw no route because
+/// of them.
 const MAX_ROUTERS: usize = 16;
 
 /// The reports of the other live members. Those of older versions send none.
@@ -23,7 +23,7 @@ pub(crate) type Reports = BTreeMap<NodeName, MemberReport>;
 pub(crate) struct MemberReport {
     /// The routers with which the member has a BGP session.
     pub routers: BTreeSet<IpAddr>,
-    /// The buckets of the addresses whose endpoints the member does not reach.
+    /// The hash buckets of the VIPs whose endpoints the member does not reach.
     pub unserved: Buckets,
     pub pods: PodReport,
     pub cordon: Option<Cordon>,
@@ -36,7 +36,7 @@ pub(crate) struct MemberReport {
 pub(crate) struct PodReport {
     /// The nodes whose pods do not reply. A bit makes the other members ping those pods at once.
     pub missed: u64,
-    /// The other nodes whose pods reply although another member misses them. A bit that a silent node shares is never set.
+    /// A mask of the other nodes whose pods reply to this member but not to another one. A bit that a silent node shares is never set.
     pub reached: u64,
     pub misses_own: bool,
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
 )]
 pub enum Rejected {
-    /// Not a datagram of this version.
+    /// The datagram is not in this protocol version's format.
     #[error("they are not from this version of ferrolb")]
     Malformed,
     /// The sender is not a known member.
@@ -24,13 +24,13 @@ pub enum Rejected {
     /// The datagram names this node as its sender.
     #[error("they are its own, or another node has its name")]
     Own,
-    /// The datagram was sealed with another key, or was modified.
+    /// The datagram was encrypted with another key, or was modified.
     #[error("they were made with another key. Give all nodes the same key file")]
     Forged,
     /// The datagram was received before.
     #[error("they were received before")]
     Replayed,
-    /// The sender has not answered this node's challenge yet.
+    /// The sender has not answered this node's anti-replay challenge yet.
     #[error("their sender has yet to answer a challenge")]
     Unproven,
 }
@@ -47,9 +47,9 @@ pub enum Cause {
 /// Why this node cannot listen for members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BindFailure {
-    /// No interface has the address.
+    /// No interface has this node's member IP.
     NoAddress,
-    /// Another process has the port.
+    /// Another process has bound the UDP port for member traffic.
     Taken,
     /// The kernel's error.
     Kernel(String),
@@ -72,7 +72,7 @@ impl From<&io::Error> for BindFailure {
 pub enum Problem {
     /// The node cannot answer ARP and NDP on an interface.
     NoArp {
-        /// The interface.
+        /// The interface on which ARP and NDP cannot be answered.
         interface: String,
         /// Why the packet socket could not be opened.
         cause: Cause,
@@ -81,7 +81,7 @@ pub enum Problem {
     NoPing(Cause),
     /// This node's IP is unknown.
     NoMemberAddress {
-        /// This node.
+        /// This node's name.
         node: String,
     },
     /// The members' port cannot be opened.
@@ -102,14 +102,14 @@ pub enum Problem {
     },
     /// These members listen in the other address family.
     OtherFamily {
-        /// This node.
+        /// This node's name.
         node: String,
         /// The members in the other IP family.
         members: Vec<String>,
     },
     /// No messages arrive from any other member.
     Alone {
-        /// This node.
+        /// This node's name.
         node: String,
         /// The other members.
         members: Vec<String>,
@@ -118,7 +118,7 @@ pub enum Problem {
     },
     /// A partial partition: some members are alive, but their messages do not reach this node.
     Apart {
-        /// This node.
+        /// This node's name.
         node: String,
         /// The members whose messages are lost.
         members: Vec<String>,
@@ -127,7 +127,7 @@ pub enum Problem {
     },
     /// Some members are alive, but do not receive this node's messages.
     Missed {
-        /// This node.
+        /// This node's name.
         node: String,
         /// The members that miss this node's messages.
         members: Vec<String>,
@@ -136,38 +136,38 @@ pub enum Problem {
     },
     /// The key was rotated, and some members still use the previous one.
     OldKey {
-        /// This node.
+        /// This node's name.
         node: String,
         /// The members that use the previous key.
         members: Vec<String>,
     },
     /// A send failure: this node's messages reach no other member.
     Mute {
-        /// This node.
+        /// This node's name.
         node: String,
         /// The UDP port for member traffic.
         port: u16,
     },
     /// A receive failure: nothing arrives at this node from the network.
     Deaf {
-        /// This node.
+        /// This node's name.
         node: String,
     },
     /// The interface for member traffic is down.
     NoCarrier {
-        /// The interface.
+        /// The name of the interface that is down.
         interface: String,
     },
     /// An interface has a carrier, but worse reachability on its LAN than other members have.
     CutOff {
-        /// The interface.
+        /// The interface that is cut off from its LAN.
         interface: String,
         /// The members with better reachability.
         members: Vec<String>,
     },
     /// Members that were on the LAN of an interface no longer answer there, and nothing shows which side is cut off.
     SplitLan {
-        /// The interface.
+        /// The local interface on the split LAN.
         interface: String,
         /// The members that no longer answer.
         members: Vec<String>,
@@ -181,9 +181,9 @@ pub enum Problem {
         /// Why the datagrams are dropped.
         why: Rejected,
     },
-    /// This node is late so often that it raised its local health multiplier.
+    /// This node stalls so often that other members have extended their liveness timeouts for it.
     Slow {
-        /// This node.
+        /// This node's name.
         node: String,
         /// How many times longer than usual this node may be silent.
         multiplier: u8,
@@ -192,34 +192,34 @@ pub enum Problem {
     },
     /// The other service proxy on this node is not serving traffic.
     Unserved {
-        /// This node.
+        /// This node's name.
         node: String,
     },
     /// A VIP is assigned to one of this node's interfaces, so the kernel answers for it.
     Carried {
-        /// The VIP.
+        /// The VIP that is assigned to a local interface.
         address: IpAddr,
         /// The VIP's prefix length on the interface.
         prefix: u8,
-        /// The interface.
+        /// The local interface that has the VIP.
         interface: String,
-        /// The node that announces the address, if any does.
+        /// The other node that announces the VIP, if any does.
         announcer: Option<String>,
     },
     /// The kernel answers ARP for Service IPs that another proxy has put on an interface.
     KernelAnswers {
         /// One of the affected Service IPs.
         address: IpAddr,
-        /// The interface.
+        /// The interface on which the other proxy has put the Service IPs.
         interface: String,
     },
     /// A member sent an out-of-range incarnation, epoch or version.
     Leap {
-        /// The sender.
+        /// The member that sent the out-of-range counter.
         member: String,
         /// The name of the rejected counter, as a noun phrase.
         field: String,
-        /// The value that was sent.
+        /// The out-of-range counter value that the member sent.
         said: u64,
         /// The largest value that would have been accepted.
         bound: u64,

@@ -21,7 +21,7 @@ pub(crate) struct LocalNode<'a> {
     pub listed: bool,
     /// Ignore the label that excludes a Node from load balancers.
     pub ignore_exclusion: bool,
-    /// The VIPs that the proxy has programmed. `None`: another proxy is in use, and there is nothing to ask.
+    /// The VIPs that the proxy has programmed. `None`: another proxy is in use, and all VIPs count as programmed.
     pub programmed: Option<&'a BTreeSet<IpAddr>>,
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn reaches_endpoints(
     })
 }
 
-/// Whether our proxy has programmed the VIP, if it runs.
+/// Whether ferrolb's proxy has programmed the VIP. Always true with another proxy.
 pub(crate) fn is_programmed(local: LocalNode<'_>, address: IpAddr) -> bool {
     local.programmed.is_none_or(|all| all.contains(&address))
 }

@@ -15,13 +15,13 @@ use crate::problem::Problem;
 /// The speaker's status at one moment, excluding the VIPs, which are reported individually when they change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// This node.
+    /// This node's name.
     pub node: String,
-    /// Whether this node knows the other nodes' claims.
+    /// Whether this node has learnt which node owns each VIP.
     pub settled: bool,
     /// Whether this node sees more than half of the known nodes as alive.
     pub majority: bool,
-    /// The member that places VIPs and may serve as the elected member for other work.
+    /// The name of the leader, which chooses each VIP's owner.
     pub placer: Option<String>,
     /// All known nodes, by name.
     pub members: Vec<Member>,
@@ -50,14 +50,14 @@ pub enum Note {
     OlderMembers(Vec<String>),
     /// These members are on the LAN of an interface, and their hellos do not arrive.
     NoHellos {
-        /// The interface.
+        /// The local interface on which the hellos are missing.
         interface: String,
         /// The members whose hellos are missing.
         members: Vec<String>,
     },
 }
 
-/// Addresses of the LAN that no Service may have: a node's own, gateways, and both ends of a subnet.
+/// Addresses of the LAN that no Service may have: a node's own, gateways, and each subnet's network and broadcast addresses.
 pub type Reserved = BTreeMap<IpAddr, Owner>;
 
 /// A known node.
@@ -69,7 +69,7 @@ pub struct Member {
     pub address: Option<IpAddr>,
     /// The member's status in this node's view.
     pub status: Status,
-    /// Whether the member knows the other nodes' claims.
+    /// Whether the member has learnt which node owns each VIP.
     pub settled: bool,
     /// How many times longer than usual the member may be silent before it is declared dead: 1 unless it is often late.
     pub multiplier: u8,
@@ -108,7 +108,7 @@ pub struct Address {
     pub reason: Reason,
     /// Why this node may not announce the VIP. `None` if the node is eligible.
     pub barred: Option<Reason>,
-    /// Details that very few VIPs have.
+    /// Rarely set status details, such as an IP conflict.
     pub unusual: Option<Box<Unusual>>,
 }
 
@@ -121,17 +121,17 @@ pub struct Unusual {
     pub advertised: Advertised,
     /// Services list the IP only in `spec.externalIPs`.
     pub is_external_ip: bool,
-    /// Who else claims the address by ARP.
+    /// Another host that claims the VIP by ARP or NDP, if any.
     pub conflict: Option<Conflict>,
 }
 
 impl Address {
-    /// To whom the address belongs, if that is why this node does not announce it.
+    /// Who else uses the IP, if that is why this node does not announce it.
     pub fn owned(&self) -> Option<&Owner> {
         self.unusual.as_ref()?.owned.as_ref()
     }
 
-    /// Who else claims the address by ARP.
+    /// Another host that claims the VIP by ARP or NDP, if any.
     pub fn conflict(&self) -> Option<&Conflict> {
         self.unusual.as_ref()?.conflict.as_ref()
     }
@@ -169,7 +169,7 @@ pub struct Conflict {
     pub port: u16,
 }
 
-/// Counters since the start.
+/// The speaker's frame, datagram and failover counters since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
     /// ARP requests answered.
@@ -182,7 +182,7 @@ pub struct Counters {
     pub received: u64,
     /// Datagrams dropped: not authentic, replayed, or from strangers.
     pub dropped: u64,
-    /// Frames or datagrams that could not be sent.
+    /// ARP, NDP and hello frames that could not be sent.
     pub failed: u64,
     /// VIPs that this node took over because their announcer was gone or could no longer serve.
     #[serde(default)]

@@ -28,7 +28,7 @@ use pools::{Pools, PreviousPools};
 mod external_ips;
 mod pools;
 
-/// The objects, indexed by address where lookups need that.
+/// The Kubernetes objects that the speaker reads, with Services indexed by VIP.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     /// This node's name.
@@ -53,16 +53,16 @@ pub(crate) struct State {
     pools: Arc<Pools>,
     previous: PreviousPools,
     bgp: Arc<BgpObjects>,
-    /// How many changes have been applied.
+    /// How many object changes have been applied.
     version: u64,
-    /// For [`State::take_outdated`].
+    /// The VIPs that lost a serving endpoint, or got their first one, since the last [`State::take_outdated`].
     outdated: BTreeSet<IpAddr>,
-    /// For [`State::take_extended`].
+    /// The VIPs that gained an additional serving endpoint since the last [`State::take_extended`].
     extended: BTreeSet<IpAddr>,
 }
 
 impl State {
-    /// An empty state of this node for Services of this class.
+    /// Creates an empty state for node `me`, which announces Services of this `loadBalancerClass`.
     pub(crate) fn new(me: &str, class: Option<String>) -> Self {
         Self {
             me: me.to_owned(),
@@ -108,7 +108,7 @@ impl State {
                 let transitions = self.external_ips.set_service(&key, Some(&service));
                 self.follow(transitions, dirty);
                 dirty.add(self.external_ips.of(&key));
-                // The addresses of another class belong to another load balancer.
+                // The IPs of a Service with another `loadBalancerClass` belong to another load balancer.
                 if service.balancer(self.class.as_deref()) != Balancer::Ours {
                     self.services.remove(&key);
                     return;
@@ -208,17 +208,17 @@ impl State {
         }
     }
 
-    /// The addresses that have got a further serving endpoint since the last call.
+    /// The VIPs that have got a further serving endpoint since the last call.
     pub(crate) fn take_extended(&mut self) -> BTreeSet<IpAddr> {
         std::mem::take(&mut self.extended)
     }
 
-    /// The addresses that have lost a serving endpoint, or got their first one, since the last call.
+    /// The VIPs that have lost a serving endpoint, or got their first one, since the last call.
     pub(crate) fn take_outdated(&mut self) -> BTreeSet<IpAddr> {
         std::mem::take(&mut self.outdated)
     }
 
-    /// Records where the API servers answer, if the slice says so. Pods take no address from a load balancer.
+    /// Reserves the API servers' IPs, if this is their EndpointSlice. Other endpoints never take an IP from a load balancer.
     fn set_api_servers(&mut self, key: &ObjectKey, new: Option<&EndpointSlice>, dirty: &mut Dirty) {
         let is = |slice: &&EndpointSlice| is_api(slice);
         let (old, new) = (self.endpoints.get(key).filter(is), new.filter(is));
@@ -252,14 +252,13 @@ impl State {
         vips.chain(self.external_ips.of(key)).collect()
     }
 
-    /// All addresses that Services have.
+    /// All load-balancer IPs and announceable externalIPs.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> + '_ {
         let vips = self.by_address.keys().copied();
         vips.chain(self.external_ips.addresses())
     }
 
-    /// To be called when a list of changes is complete, before anything is decided. Returns the addresses that came and went since the
-    /// last call.
+    /// Finishes a batch of object changes; call before any decision. Returns the VIPs added and removed since the last call.
     pub(crate) fn complete(&mut self) -> Moved {
         let moved = std::mem::take(&mut self.moved);
         let is_new = |address: &IpAddr| moved.added.contains(address);
@@ -295,17 +294,17 @@ impl State {
         keys.filter_map(|key| self.services.get(key))
     }
 
-    /// The objects for BGP.
+    /// The Kubernetes objects that configure BGP.
     pub(crate) fn bgp(&self) -> &Arc<BgpObjects> {
         &self.bgp
     }
 
-    /// A number that changes with the objects.
+    /// A counter that rises with each applied object change.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
-    /// The slices of all Services, of any type.
+    /// The EndpointSlices of all Services, of any type.
     pub(crate) fn slices(&self) -> &EndpointIndex {
         &self.endpoints
     }
@@ -376,7 +375,7 @@ impl State {
         dirty.add((old != new).then_some(address));
     }
 
-    /// The owner of the address, if nobody may announce it.
+    /// The node, gateway or other host that already uses the IP, so that no node may announce it.
     pub(crate) fn owner(&self, address: IpAddr) -> Option<Owner> {
         let answerer = self.answerers.get(&address);
         let answerer = answerer.filter(|_| self.is_external_ip(address));
@@ -389,7 +388,7 @@ impl State {
         found.is_some_and(|found| self.ownership.is_lent(address, found.pool))
     }
 
-    /// The gateways on this node's subnets and both ends of each subnet, with their owners.
+    /// The gateways on this node's subnets and each subnet's network and broadcast addresses, with their owners.
     pub(crate) fn gateways_and_subnet_ends(&self) -> impl Iterator<Item = (IpAddr, Owner)> + '_ {
         self.ownership.around()
     }
@@ -409,9 +408,9 @@ impl State {
         &self.nodes
     }
 
-    /// The pool of an address, with the advertisements from the same kind of configuration. If a change of the pools left it without
-    /// one, that is the pool that a Service with the address got it from. If that pool is gone, it is the pool from before, as long as
-    /// a Service from before has the address. For an externalIP, only a pool that contains it counts.
+    /// A VIP's pool and advertisements. If a pool change left the VIP outside all pools, returns the pool that its Service got it from. If
+    /// that pool is gone, returns the pool from before the change, as long as a Service from then has the VIP. For an externalIP, only a
+    /// pool that contains it counts.
     pub(crate) fn pool(&self, address: IpAddr) -> Option<PoolInForce<'_>> {
         if self.is_external_ip(address) {
             let mut found = self.pools.of(address)?;

@@ -9,12 +9,12 @@ use tokio::sync::watch;
 pub use crate::layer2::loopback_vip::Holding;
 use crate::layer2::loopback_vip::{LoopbackVip, keep_on_loopback};
 
-/// Adds or renews the address with each lifetime that arrives, and removes it for `None`. Run it on a thread of its own: a netlink request
-/// may block for long enough to delay a heartbeat.
+/// Adds or renews the control-plane VIP on loopback with each lifetime that arrives, and removes the VIP for `None`. Run this on its own
+/// thread: a netlink request may block for long enough to delay a heartbeat.
 ///
 /// # Errors
 ///
-/// The kernel refuses the address. Then this machine must not go on announcing it.
+/// The kernel rejects the VIP. This machine must then stop announcing it.
 pub async fn keep(address: IpAddr, lifetimes: watch::Receiver<Option<Duration>>) -> io::Result<()> {
     keep_and_reset(
         address,
@@ -25,7 +25,8 @@ pub async fn keep(address: IpAddr, lifetimes: watch::Receiver<Option<Duration>>)
     .await
 }
 
-/// Like [`keep`], and also aborts the connections to `ports` after a move. `holdings` must change only under the lock of `lifetimes`.
+/// Like [`keep`], and also aborts the connections to `ports` after the VIP moves. `holdings` must change only under the lock of
+/// `lifetimes`.
 pub async fn keep_and_reset(
     address: IpAddr,
     ports: &[u16],

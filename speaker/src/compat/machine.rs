@@ -11,7 +11,7 @@ use crate::ownership::member::MemberView;
 use crate::ownership::message::{Message, NodeName};
 use crate::ownership::timers::Timers;
 
-/// An input of the machine.
+/// An input to the VIP ownership state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Time passes. Due at [`Machine::next_wakeup`], and only after the receive queue was emptied. All decisions are taken
@@ -21,7 +21,7 @@ pub enum Event {
     Received {
         /// The sender.
         from: NodeName,
-        /// What it said.
+        /// The decoded ownership message.
         message: Message,
     },
     /// The kernel of this member's node answered "port unreachable" (`ECONNREFUSED`): the node is alive, but its agent does not
@@ -29,31 +29,30 @@ pub enum Event {
     Refused(NodeName),
     /// The kernel of this member's node answered a [`Action::KernelPing`].
     KernelAnswered(NodeName),
-    /// The addresses that this node may announce: known, with an endpoint, programmed, with an interface. Send the
-    /// first set only after the first programming pass: until then the others keep using what they knew.
+    /// The VIPs that this node may announce: known, with an endpoint, programmed, with an interface. Send the first set only after the
+    /// first programming pass: until then other members use this node's previous set.
     Eligible(BTreeSet<IpAddr>),
-    /// What changed in that set since. It may name addresses that are already as it says.
+    /// VIPs that this node became, or ceased to be, eligible to announce. Redundant entries are allowed.
     EligibleMoved(Moved),
-    /// Addresses that exist from now on, or no longer. It may name addresses that are already as it says.
+    /// VIPs that were added to or removed from the cluster. Redundant entries are allowed.
     Addresses(Moved),
-    /// The addresses that the previous agent of this node has left to the kernel. Send it before the first tick.
+    /// The VIPs that this node's previous agent left on its interfaces. Send this event before the first tick.
     Inherited(BTreeSet<IpAddr>),
     /// All nodes that exist, with or without this one.
     Known(BTreeSet<NodeName>),
-    /// How much the advertisements of these addresses prefer each node, where that changed; `None`: they prefer none.
+    /// The changed node preference weights, by VIP. `None`: the VIP's advertisements prefer no node.
     Preferred(BTreeMap<IpAddr, Option<Weights>>),
-    /// Whether this node is being drained. If so, others take its addresses over, as far as they can.
+    /// Whether this node is being drained. If so, other nodes take its VIPs over, as far as they can.
     Drain(bool),
-    /// Whether this node was asked to have the addresses spread evenly. As long as any member asks for it, the elected member moves
-    /// them.
+    /// Whether this node requests an even spread of VIPs across nodes. The leader moves VIPs while any member requests this.
     Balance(bool),
-    /// A frame of another station arrived from the LAN. It matters only if [`Machine::listens`].
+    /// A frame from another host arrived from the LAN. It matters only if [`Machine::listens`].
     Overheard,
-    /// This member answered on the LAN for an address that it announces ([`Action::AskOwner`]).
+    /// This member answered on the LAN for a VIP that it announces ([`Action::AskOwner`]).
     OwnerAnswered(NodeName),
-    /// Whether the interface through which the members talk has its carrier. A machine begins with one.
+    /// Whether the interface for member traffic has a carrier. Initially true.
     Plugged(bool),
-    /// The answer to [`Action::Call`] if no station is known, so that silence proves nothing.
+    /// The answer to [`Action::Call`] if no LAN host is known to probe, so that silence proves nothing.
     Nobody,
     /// The agent is about to stop and must say goodbye. No event follows.
     Stop,
@@ -83,13 +82,13 @@ impl From<Event> for ownership::Event {
     }
 }
 
-/// One node's view and its decisions.
+/// One node's state machine for member liveness and VIP ownership.
 #[derive(Clone, Debug)]
 pub struct Machine(ownership::Machine);
 
 impl Machine {
-    /// A machine that has just started. `known` holds all nodes that exist; `seed` feeds its randomness. The incarnation is the
-    /// wall clock. If the clock went back since the last life, the others say so and the machine picks a higher one.
+    /// Creates the ownership state machine. `known` holds all nodes that exist; `seed` feeds its randomness. The incarnation number is the
+    /// wall clock. If the clock went back since the agent's last run, other members report this and the machine picks a higher number.
     pub fn new(
         config: Timers,
         me: NodeName,
@@ -115,46 +114,45 @@ impl Machine {
         self.0.may_answer(addr, now)
     }
 
-    /// Whether the loop ran recently and this node takes part. `false` from a pause until everything that arrived meanwhile was
-    /// read; if the pause counts as a restart, until the resync is over.
+    /// Whether the main loop ran recently and this node takes part in VIP ownership. After a process pause, false until all queued messages
+    /// are read or, if the pause counts as a restart, until the resync is over.
     pub fn on_time(&self, now: Duration) -> bool {
         self.0.on_time(now)
     }
 
-    /// Whether this node answers for an address, unless it is paused.
+    /// Whether this node announces the VIP, disregarding any process pause.
     pub fn announces(&self, addr: &IpAddr) -> bool {
         self.0.announces(addr)
     }
 
-    /// Whether this node gives an address up to a member that it does not hear. It does if no majority has confirmed that the address
-    /// is its own, and none is on its side now.
+    /// Whether this node would yield the VIP to an unreachable member: no majority has confirmed its claim, and it reaches no majority now.
     pub fn yields(&self, addr: &IpAddr) -> bool {
         self.0.yields(addr)
     }
 
-    /// The best known claim to an address.
+    /// The winning ownership claim to a VIP, among those that this node has seen.
     pub fn owner(&self, addr: &IpAddr) -> Option<&Claim> {
         self.0.owner(addr)
     }
 
-    /// The same, but only if the claimant is known to answer. A claim remains after its claimant died or lost the right to
-    /// announce, until another node can take the address.
+    /// The winning claim to a VIP, if the claimant is known to announce it. A claim remains after its claimant died or lost the right to
+    /// announce, until another node can take the VIP.
     pub fn announcer(&self, addr: &IpAddr) -> Option<&Claim> {
         self.0.announcer(addr)
     }
 
-    /// The addresses for which the answer of [`Machine::announcer`] may have changed since the last call. This does not include
-    /// that this node itself starts or stops, which [`Action::Announce`] and [`Action::Withdraw`] report.
+    /// The VIPs for which [`Machine::announcer`] may have changed since the last call. Excludes this node's own starts and stops, which
+    /// [`Action::Announce`] and [`Action::Withdraw`] report.
     pub fn take_touched(&mut self) -> BTreeSet<IpAddr> {
         self.0.take_touched()
     }
 
-    /// All claims, by address.
+    /// The winning ownership claim for each VIP.
     pub fn owners(&self) -> impl Iterator<Item = (&IpAddr, &Claim)> {
         self.0.owners()
     }
 
-    /// The preferences of an address, as they were last given.
+    /// The node preference weights last set for a VIP.
     pub fn weights(&self, addr: &IpAddr) -> Option<&Weights> {
         self.0.weights(addr)
     }
@@ -164,23 +162,23 @@ impl Machine {
         self.0.members()
     }
 
-    /// Whether this member takes part in this node's decisions: it speaks, or it said goodbye a short time ago and its kernel may
-    /// still answer for its addresses.
+    /// Whether this member takes part in this node's decisions: its messages arrive, or its agent has just stopped and its kernel may still
+    /// answer for its VIPs.
     pub fn hears_from(&self, node: &NodeName) -> bool {
         self.0.hears_from(node)
     }
 
-    /// The settled live member with the lowest name. It places addresses and may serve as the elected member for other work.
+    /// The leader, which chooses VIP owners: the live member with the lowest name among those that have learnt the current owners.
     pub fn placer(&self) -> Option<&NodeName> {
         self.0.placer()
     }
 
-    /// Whether this node hears more than half of the known nodes, itself and held ones included.
+    /// Whether this node reaches more than half of the known nodes, counting itself and nodes whose agents are briefly away.
     pub fn live_majority(&self) -> bool {
         self.0.live_majority()
     }
 
-    /// Whether this node hears fewer than half of the known nodes, itself included.
+    /// Whether this node reaches fewer than half of the known nodes, itself included.
     pub fn is_minority(&self) -> bool {
         self.0.is_minority()
     }
@@ -190,7 +188,7 @@ impl Machine {
         self.0.me()
     }
 
-    /// Whether this node knows the other nodes' claims (rule 11). An unsettled node announces nothing and places nothing.
+    /// Whether this node has learnt the other nodes' VIP claims (rule 11). Until then it announces no VIP and chooses no owner.
     pub fn is_settled(&self) -> bool {
         self.0.is_settled()
     }
@@ -200,37 +198,37 @@ impl Machine {
         self.0.is_draining()
     }
 
-    /// Whether this node asks for an even spread of the addresses.
+    /// Whether this node asks for an even spread of VIPs across nodes.
     pub fn is_asking_for_balance(&self) -> bool {
         self.0.is_asking_for_balance()
     }
 
-    /// The multiplier that this node asks the others to apply to their timers for it: 1 unless it is often late.
+    /// The factor by which other members should extend their liveness timeouts for this node: 1 unless this node often runs late.
     pub fn multiplier(&self) -> u8 {
         self.0.multiplier()
     }
 
-    /// Whether nothing arrives at this node (rule 13).
+    /// Whether this node has detected that it receives no network traffic (rule 13).
     pub fn cannot_receive(&self) -> bool {
         self.0.cannot_receive()
     }
 
-    /// Whether the others do not hear this node (rule 14).
+    /// Whether this node has detected that its messages do not reach other members (rule 14).
     pub fn cannot_send(&self) -> bool {
         self.0.cannot_send()
     }
 
-    /// Whether a frame from the LAN would be news: [`Event::Overheard`].
+    /// Whether this node needs a LAN frame, reported as [`Event::Overheard`], as proof that it can receive.
     pub fn listens(&self, now: Duration) -> bool {
         self.0.listens(now)
     }
 
-    /// Numbers from others that were refused recently because nobody could ever exceed them.
+    /// Protocol counters from other members that were recently rejected as too high to ever be superseded.
     pub fn leaps(&self) -> impl Iterator<Item = &Leap> {
         self.0.leaps()
     }
 
-    /// What happened to this node since its start.
+    /// This node's ownership event counters since it started.
     pub fn tally(&self) -> Tally {
         self.0.tally()
     }

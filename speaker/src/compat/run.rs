@@ -24,14 +24,14 @@ use crate::ownership::wire::transport::PORT;
 use crate::run::{Check, Orders, RunError, Stop};
 use crate::snapshot::{Address, Snapshot};
 
-/// Settings.
+/// The speaker's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's name, from its Node object or the static list.
     pub node: String,
     /// UDP port of all members.
     pub port: u16,
-    /// The cluster's key at the start.
+    /// The initial shared key that protects messages between members.
     pub key: Key,
     /// Timers of the ownership protocol. All nodes need the same.
     pub timers: Timers,
@@ -43,34 +43,33 @@ pub struct Config {
     pub external_ips: bool,
     /// This node's own proxy can take part in direct forwarding.
     pub can_steer: bool,
-    /// The flows that it keeps in the buckets of other nodes, once it knows.
+    /// The direct-forwarding flows that this node still serves in other nodes' hash buckets. `None`: not known yet.
     pub kept: watch::Receiver<Option<KeptFlows>>,
-    /// The default forwarding method of that proxy.
+    /// The default forwarding method of this node's proxy.
     pub forwarding: Forwarding,
     /// This node is listed as a member by hand, so it needs no Node object.
     pub listed: bool,
     /// Announce even if this Node has the label that excludes it from load balancers. Members may differ: each tells the others
     /// what it may announce.
     pub ignore_exclusion: bool,
-    /// Leave announced addresses to the kernel while the agent restarts. Do not set this if another proxy manages the kernel's
-    /// addresses.
+    /// Keep announced VIPs on the interfaces while the agent restarts. Do not set this if another proxy manages the kernel's addresses.
     pub leave_addresses: bool,
-    /// For the one address of a control plane: where [`crate::layer2::loopback::keep`] learns for how long this machine is to have it.
+    /// Sends [`crate::layer2::loopback::keep`] the lifetime of the control-plane VIP on this machine's loopback interface.
     #[doc(hidden)]
     pub loopback: Option<watch::Sender<Option<Duration>>>,
-    /// Ask the LAN who has an address before it is announced for the first time.
+    /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
     /// How often an announcement is repeated.
     pub pace: Pace,
     /// The most ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
-    /// Beside another proxy: where to ask whether it serves new endpoints. The answer comes through [`Wiring::checked`].
+    /// Alongside another proxy: requests to check that the proxy serves new endpoints. Completions arrive on [`Wiring::checked`].
     pub checks: Option<mpsc::Sender<Check>>,
-    /// Where BGP learns what this node may announce.
+    /// Sends the BGP speaker the VIPs that this node may advertise.
     pub bgp: Option<Arc<delta::Sender<InputKey, Input>>>,
-    /// The routers with which BGP has a session, as in [`ferrolb_api::bgp::OtherNode`].
+    /// A bit mask of the routers with which BGP has a session, as in [`ferrolb_api::bgp::OtherNode`].
     pub routers: watch::Receiver<u64>,
-    /// Where the speaker counts.
+    /// The per-VIP ARP and NDP counters.
     pub meter: Meter,
 }
 
@@ -106,27 +105,25 @@ impl Config {
 /// The channels that connect the speaker to the rest of the node.
 #[derive(Debug)]
 pub struct Wiring {
-    /// Changes of the objects, including Services with their assigned addresses. The first batch is complete.
+    /// Changes to Kubernetes objects, including Services with their assigned IPs. The first batch is complete.
     pub batches: mpsc::Receiver<Batch>,
     /// The members, including this node, each with its listening address if that is known.
     pub members: watch::Receiver<BTreeMap<String, Option<IpAddr>>>,
-    /// The cluster's key, which may be exchanged.
+    /// The shared key that protects messages between members. Changes on key rotation.
     pub key: watch::Receiver<Key>,
-    /// What an administrator asked of this machine.
+    /// An administrator's requests to this node, such as a drain.
     pub orders: watch::Receiver<Orders>,
-    /// The addresses that this node's proxy has programmed; complete after its first pass. `None`: our proxy does not run on this
-    /// node.
+    /// The VIPs that this node's proxy has programmed; complete after its first sync. `None`: our proxy does not run on this node.
     pub programmed: Option<delta::Receiver<IpAddr, ()>>,
-    /// The address of each [`Check`] that is over, whatever the other proxy said.
+    /// The VIP of each finished [`Check`] of the other proxy, whether it succeeded or not.
     pub checked: mpsc::Receiver<IpAddr>,
     /// Payloads of the node for other members, at most [`crate::ownership::message::MAX_OPAQUE`] bytes. They may be lost.
     pub opaque_out: mpsc::Receiver<(NodeName, Vec<u8>)>,
     /// Payloads from other members.
     pub opaque_in: mpsc::Sender<(NodeName, Vec<u8>)>,
-    /// What is known besides the addresses, at most every 50 ms.
+    /// The speaker's status, excluding per-VIP state. Published at most every 50 ms.
     pub snapshot: watch::Sender<Snapshot>,
-    /// What is known about each address of a Service, if it changed; `None`: no Service has the address any more. At most every
-    /// 50 ms, before the snapshot of that moment.
+    /// Changes to each VIP's status; `None`: no Service has the VIP any more. Published at most every 50 ms, before the matching snapshot.
     pub addresses: delta::Sender<IpAddr, Arc<Address>>,
     /// Gets a value (or its sender is dropped) when the speaker is to stop.
     pub stop: watch::Receiver<Option<Stop>>,
@@ -137,26 +134,26 @@ pub struct Wiring {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct AgentWiring {
-    /// `None`: hand-back is off.
+    /// The channels for hand-back, which forwards existing TCP connections to a VIP's previous owner. `None`: hand-back is off.
     pub hand_back: Option<ferrolb_api::hand_back::SpeakerEnds>,
-    /// `None`: addresses are spread only on request.
+    /// Rebalances VIPs across nodes automatically. `None`: VIPs are rebalanced only on request.
     pub spreader: Option<super::Spreader>,
-    /// Where the address of a control plane is. [`Config::loopback`] signals each change.
+    /// Whether another member holds the control-plane VIP. [`Config::loopback`] signals each change.
     pub holding: watch::Sender<Holding>,
-    /// The addresses that another load balancer has announced from this node. They stay here if they can.
+    /// The VIPs that another load balancer has announced from this node. They stay here if they can.
     pub inherited: Vec<IpAddr>,
-    /// Which members can be reached. It begins with what the previous agent knew. `None`: no kernel and no pod is asked for that.
+    /// Publishes which members are reachable, starting from the previous agent's results. `None`: no node or pod is probed for this.
     pub verdicts: Option<watch::Sender<super::Verdicts>>,
     /// The routers with which BGP has a session.
     pub own_sessions: watch::Sender<BTreeSet<IpAddr>>,
-    /// The same for each other member that reports them by their addresses.
+    /// The routers with which each other member has a BGP session, for members that report router IPs.
     pub other_sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
-    /// Whether the addresses that were sent show all that this node has taken up after its start.
+    /// Whether the published VIP statuses include every VIP that this node took over at startup.
     pub has_started: watch::Sender<bool>,
 }
 
-/// Runs until it is asked to stop, or until the source of batches ends. Announcing needs CAP_NET_RAW. Without it, the snapshot
-/// reports a problem and the node takes part without announcing.
+/// Runs the speaker until it is asked to stop, or until the source of object batches ends. Announcing needs CAP_NET_RAW. Without it, the
+/// snapshot reports a problem and the node takes part without announcing.
 pub async fn run(config: Config, wiring: Wiring) -> Result<(), RunError> {
     run_in_agent(config, wiring, AgentWiring::default()).await
 }

@@ -36,7 +36,7 @@ impl Announcements {
         self.announced.len()
     }
 
-    /// Where a VIP is announced.
+    /// The interfaces on which a VIP is announced.
     pub(super) fn interfaces(&self, address: IpAddr) -> Option<&Interfaces> {
         self.announced.get(&address)
     }
@@ -109,19 +109,19 @@ impl Announcements {
         }
     }
 
-    /// Joins the multicast groups of an interface again.
+    /// Leaves and rejoins the IPv6 solicited-node multicast groups on `interface`.
     pub(super) fn rejoin(&mut self, interface: u32) {
         for (error, address) in self.groups.renew(interface) {
             self.unjoined.add(error.to_string(), address);
         }
     }
 
-    /// When the next round is due.
+    /// When the next round of announcements is due.
     pub(super) fn next(&self) -> Option<Duration> {
         self.schedule.next()
     }
 
-    /// The rounds that are due. Also logs the groups that could not be joined.
+    /// The announcement rounds that are due. Also logs the multicast groups that could not be joined.
     pub(super) fn due(&mut self, now: Duration) -> Vec<(Binding, Round)> {
         for (error, all) in self.unjoined.due(now) {
             tracing::warn!(addresses = %Abridged(&all), "neighbours may not find these addresses, because their multicast groups could not be joined: {error}");

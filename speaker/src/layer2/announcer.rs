@@ -1,5 +1,5 @@
-//! The layer-2 announcer as the loop sees it. It passes each [`Update`] of ownership, each frame and each change of an interface to the
-//! parts that it concerns, and returns their [`Evidence`].
+//! The main loop's interface to layer 2. Dispatches each ownership [`Update`], frame and interface change to the layer-2 components, and
+//! returns their [`Evidence`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -45,7 +45,7 @@ pub(crate) struct Layer2 {
     liveness: Liveness,
     strict_arp: StrictArpCheck,
     leftovers: LeftoverRemoval,
-    /// The reports of the members, if they may have changed.
+    /// The other members' reports on how well they can serve traffic. `None`: unchanged since last taken.
     new_reports: Option<Reports>,
     /// When a host last answered by ARP or NDP.
     last_answer: Duration,
@@ -79,7 +79,7 @@ impl Layer2 {
         }
     }
 
-    /// Recomputes this node's eligibility for these VIPs. Returns the VIPs for which it was gained or lost.
+    /// Recomputes this node's eligibility for these VIPs. Returns the VIPs for which eligibility was gained or lost.
     pub(crate) fn refresh(
         &mut self,
         addresses: &BTreeSet<IpAddr>,
@@ -171,8 +171,8 @@ impl Layer2 {
             .receive((interface, frame), lan, keys, announces, now)?;
         if !heard.payload.is_empty() {
             let is_apart = cx.ownership.is_apart_from(&heard.member);
-            // An owner compares its rank with every member's, because the leader, which would plan the move, may be the one that is cut
-            // off.
+            // A VIP's owner compares its rank with every member's, because the leader, which would plan the move, may be the one that is
+            // cut off.
             if is_apart || self.responder.announced() > 0 {
                 self.responder.compare_with(heard.mac, interface, now, cx);
             }
@@ -191,7 +191,8 @@ impl Layer2 {
         Some((heard.member, evidence))
     }
 
-    /// Sets the payload of this node's hellos. It can make an owner yield, so it is left out while this node could not take over.
+    /// Sets the payload of this node's hellos. The payload can make a VIP's owner yield, so it is omitted while this node could not take
+    /// over.
     pub(crate) fn set_payload(&mut self, payload: &[u8], ownership: View<'_>) {
         let is_able = ownership.is_settled() && self.responder.could_announce();
         self.hellos.set_payload(if is_able { payload } else { &[] });
@@ -211,7 +212,7 @@ impl Layer2 {
         self.hellos.members_changed(cx.ownership);
     }
 
-    /// Sets whether this node accepts steered packets, and its default forwarding method.
+    /// Sets whether this node accepts packets sent by direct forwarding, and its default forwarding method.
     pub(crate) fn set_steering(&mut self, steering: OwnSteering) {
         self.hellos.set_steering(steering);
     }
@@ -259,7 +260,7 @@ impl Layer2 {
     pub(crate) fn discover(&mut self, cx: &mut Context<'_>) -> Vec<(NodeName, Vec<u8>)> {
         let (is_settled, lacks_lans) = (cx.ownership.is_settled(), self.hellos.lans().is_none());
         if is_settled && lacks_lans {
-            // The table that has settled this node may name members for the first time.
+            // The state sync that completed this node's startup may have introduced new members.
             self.members_changed(cx);
         }
         let is_used = |net| self.responder.is_used(net);
@@ -309,12 +310,12 @@ impl Layer2 {
         yielded.map(|(address, _)| Evidence::Yielded(address))
     }
 
-    /// See [`Responder::take_answerers`].
+    /// Takes the latest findings on which other host answers for each externalIP. See [`Responder::take_answerers`].
     pub(crate) fn take_answerers(&mut self) -> BTreeMap<IpAddr, Option<Owner>> {
         self.responder.take_answerers()
     }
 
-    /// Queues the probes that are due.
+    /// Queues the IP conflict probes that are due.
     pub(crate) fn probe(&mut self, cx: &mut Context<'_>) {
         self.responder.probe(&mut self.lan, cx);
     }
@@ -335,19 +336,19 @@ impl Layer2 {
 
     /// Removes from the interfaces the lingering VIPs of an earlier agent that another node now announces.
     pub(crate) fn remove_leftovers(&mut self, cx: &mut Context<'_>) {
-        // A change of an owner, of an interface's addresses or of a Service also makes the snapshot stale.
+        // A change to a VIP's owner, an interface's IPs or a Service sets `stale.snapshot`, so that flag triggers the search.
         self.leftovers.run(cx.stale.snapshot, || {
             self.settings
                 .moved_leftovers(self.lan.links(), cx.ownership, cx.state)
         });
     }
 
-    /// Leaves the announced VIPs to the kernel, if the settings say so, and removes the leftovers that another node announces.
+    /// On shutdown, adds the announced VIPs to their interfaces if `linger` is set, and removes leftover VIPs that another node announces.
     pub(crate) async fn stop(&self, ownership: View<'_>, state: &State) {
         if let Some(hold) = self.settings.linger.filter(|_| !self.settings.on_loopback) {
             linger::leave_all(self.responder.announcements().bindings().collect(), hold).await;
         }
-        // Wait for the removal here, because a background task would end with the process.
+        // Wait for the removal of leftover VIPs here, because a background task would end with the process.
         linger::remove_all(
             self.settings
                 .moved_leftovers(self.lan.links(), ownership, state),
@@ -365,7 +366,8 @@ impl Layer2 {
                     .announcements_mut()
                     .restart(&rerouted, clock::now());
             }
-            // An interface loses its groups when IPv6 is taken off it, as by a small MTU, and gets a link-local address when it is back.
+            // An interface loses its multicast groups when IPv6 is taken off it, as by a small MTU, and gets a link-local address when IPv6
+            // returns.
             LinkChange::Address(index, address) => {
                 if matches!(address.net.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local()) {
                     self.responder.announcements_mut().rejoin(*index);
@@ -390,7 +392,7 @@ impl Layer2 {
             .then_some(Problem::NoCarrier { interface })
     }
 
-    /// Opens the sockets that are not open, and returns why that failed.
+    /// Opens the missing packet sockets. Returns a problem for each interface on which that failed.
     pub(crate) fn open_sockets(&mut self, stale: &mut Stale) -> Vec<Problem> {
         let before = self.lan.open_interfaces();
         let (new, problems) = self.lan.open_sockets();
@@ -398,7 +400,7 @@ impl Layer2 {
             stale.eligibility.add_all();
         }
         self.hellos.set_links(&self.lan);
-        // Neighbours may have forgotten what was announced on an interface that was down, or it came back with another MAC address.
+        // Neighbours may have forgotten the VIPs announced on an interface that was down, or its MAC address may have changed.
         self.responder
             .announcements_mut()
             .restart(&new, clock::now());

@@ -1,4 +1,4 @@
-//! Removes what a stopped speaker left on the LAN interfaces, before it expires by itself.
+//! Removes the VIPs that a stopped speaker left on the LAN interfaces, before they expire.
 
 use std::io;
 
@@ -6,8 +6,8 @@ use ferrolb_host::{Addresses, Gateways, Reader};
 
 use crate::layer2::apply::linger;
 
-/// Removes the addresses that a speaker left to the kernel for its restart. kube-proxy would take them for the node's own, and would not
-/// put them on `kube-ipvs0` (kubernetes#114815).
+/// Removes the VIPs that a speaker left on the interfaces for its restart. kube-proxy would take them for the node's own, and would not put
+/// them on `kube-ipvs0` (kubernetes#114815).
 pub async fn remove_leftovers() -> io::Result<()> {
     let links = Reader::once(Addresses::OF_NODE, Gateways::Ignored).await?;
     let handle = linger::connect()?;

@@ -16,11 +16,11 @@ use crate::state::State;
 /// The layer-2 announcer's settings.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// This node.
+    /// This node's name.
     pub me: NodeName,
     /// The time between two hellos on an interface.
     pub hello_interval: Duration,
-    /// A random number that was never used before.
+    /// The hello protocol's random seed. Must differ on every start.
     pub seed: u64,
     /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
@@ -28,11 +28,11 @@ pub(crate) struct Settings {
     pub pace: Pace,
     /// The maximum number of ARP frames in a second on an interface.
     pub arp_limit: Option<NonZeroU32>,
-    /// The members' UDP port, for messages.
+    /// The members' UDP port, shown in conflict reports.
     pub port: u16,
     /// Interfaces that never announce.
     pub exclude: Patterns,
-    /// For how long the kernel answers for the announced addresses after a stop, if at all.
+    /// For how long the kernel answers for the announced VIPs after the agent stops, if at all.
     pub linger: Option<Duration>,
     /// Whether the VIP is a control-plane VIP, which lingers on the loopback interface.
     pub on_loopback: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The addresses that this speaker, or the previous one, has put on the kernel's interfaces.
+    /// The VIPs that this speaker, or the previous one, has put on the kernel's interfaces.
     pub(crate) fn lingering(&self, links: &HostSnapshot) -> impl Iterator<Item = Binding> + use<> {
         if self.on_loopback {
             Vec::from_iter(links.control_planes()).into_iter()
@@ -50,8 +50,8 @@ impl Settings {
         }
     }
 
-    /// The lingering addresses that another node announces now. A control plane's address is left out: `loopback` removes it after it has
-    /// reset the clients.
+    /// The VIPs left on local interfaces that another node now announces. Excludes the control-plane VIP, which `loopback_vip` removes
+    /// after resetting its clients.
     pub(crate) fn moved_leftovers(
         &self,
         links: &HostSnapshot,
@@ -72,10 +72,10 @@ impl Settings {
 /// The main loop's state that a layer-2 call borrows.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
-    /// Who holds which address.
+    /// Which node owns each VIP.
     pub ownership: View<'a>,
     /// The Kubernetes objects.
     pub state: &'a State,
-    /// Where to mark what must be decided or reported again.
+    /// Marks the VIPs whose eligibility or status must be recomputed.
     pub stale: &'a mut Stale,
 }

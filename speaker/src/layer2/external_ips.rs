@@ -1,8 +1,8 @@
-//! Leaves an externalIP to anybody else who answers for it. Pure.
+//! Yields an externalIP to any other host that answers ARP or NDP for it. Pure.
 //!
-//! No pool sets such an address aside, so it is never defended. The other host may be a host, or the kernel of a member: keepalived
-//! has put the address on an interface there, or kube-proxy still runs. A frame alone may also be from the previous or the next
-//! announcer. So the LAN is asked, again and again, for as long as somebody answers.
+//! No pool reserves an externalIP, so it is never defended. The other host may be a member's kernel: keepalived has put the IP on an
+//! interface there, or kube-proxy still runs. A single frame may also come from the previous or the next announcer. So the IP is probed
+//! repeatedly, for as long as a host answers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,9 +13,9 @@ use ferrolb_api::ownership::Owner;
 
 use super::apply::schedule::Binding;
 
-/// The delay from a foreign claim to the first probe. A handover is over by then.
+/// The delay from another host's claim to an externalIP to the first probe. A handover is over by then.
 const DELAY_AFTER_CLAIM: Duration = Duration::from_millis(500);
-/// The delay from a takeover to the first probe. A stopped agent's lingering VIPs have expired by then.
+/// The delay from taking over an externalIP to the first probe. A stopped agent's lingering VIPs have expired by then.
 const DELAY_AFTER_TAKEOVER: Duration = Duration::from_secs(2);
 /// The delay from a reply to the next probe.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ struct Check {
 }
 
 impl ExternalIpChecks {
-    /// `arp_limit`: the most ARP frames in a second.
+    /// Creates the externalIP checks. `arp_limit` is the maximum number of ARP frames per second.
     pub(super) fn new(arp_limit: Option<NonZeroU32>) -> Self {
         let spacing =
             |limit: NonZeroU32| Duration::from_secs(1) * MIN_FRAMES_PER_PROBE / limit.get();
@@ -55,7 +55,8 @@ impl ExternalIpChecks {
         }
     }
 
-    /// Records a claim by a host other than the elected node. If this node announces the externalIP, only a reply to a probe counts.
+    /// Records an ARP or NDP claim by a host other than the chosen announcer. If this node announces the externalIP, only a reply to a
+    /// probe counts.
     pub(super) fn claimed(&mut self, binding: Binding, by: Owner, is_ours: bool, now: Duration) {
         let check = self.begin(binding, now + DELAY_AFTER_CLAIM);
         let is_answer = std::mem::take(&mut check.unanswered) > 0;
@@ -118,7 +119,7 @@ impl ExternalIpChecks {
         self.checks.values().map(|check| check.next).min()
     }
 
-    /// Who has turned out to answer for which address since the last call. `None`: nobody does.
+    /// Takes the findings since the last call: the other host that answers for each externalIP, or `None` if no host does.
     pub(super) fn take_findings(&mut self) -> BTreeMap<IpAddr, Option<Owner>> {
         std::mem::take(&mut self.findings)
     }

@@ -24,7 +24,7 @@ use crate::problem::Problem;
 pub(crate) enum Impact {
     /// Nothing changed, or only the proxy's dummy interface, which has an IP for every Service.
     None,
-    /// Only which addresses this node has. An interface that leads to a pod changes no announcement.
+    /// Only the node's own IPs. An interface that leads to a pod changes no announcement.
     LocalAddresses,
     /// The node's IPs, and also the interfaces on which VIPs can be announced.
     Announcements,
@@ -38,7 +38,7 @@ pub(super) struct Lan {
     sockets: Sockets,
     /// The maximum number of ARP frames in a second on each device.
     arp_limit: Option<NonZeroU32>,
-    /// With a limit: the device below each open interface. A switch counts for each of its ports, so the VLANs of one share a queue.
+    /// With an ARP rate limit: the parent device of each open interface. Switches limit per port, so a device's VLANs share a queue.
     devices: BTreeMap<u32, u32>,
     queues: BTreeMap<(u32, Family), Queue>,
     failed: u64,
@@ -130,7 +130,7 @@ impl Lan {
         self.sockets.closed(interface);
     }
 
-    /// Announces an address.
+    /// Queues one round of announcements for a VIP.
     pub(super) fn announce(&mut self, interface: u32, address: IpAddr, round: Round) {
         for outgoing in Outgoing::round(address, round) {
             self.push(interface, outgoing);
@@ -150,13 +150,13 @@ impl Lan {
         self.push(interface, Outgoing::Question { about, from });
     }
 
-    /// Asks for the MAC address of a host. `own` is this node's address on the interface. Returns false if that is not possible.
+    /// Queues an ARP or NDP request for a host. `own` is this node's IP on the interface. Returns false if IPv6 needs it and it is missing.
     pub(super) fn resolve(&mut self, interface: u32, station: IpAddr, own: Option<IpAddr>) -> bool {
         let question = Outgoing::resolution(station, own);
         question.map(|it| self.push(interface, it)).is_some()
     }
 
-    /// Sends a hello at once. One that fails is lost, and the next round has another.
+    /// Sends a hello without queueing. A failed hello is not retried, because the next round sends another.
     pub(super) fn send_hello(&mut self, interface: u32, frame: &[u8]) {
         self.failed += u64::from(self.sockets.send_hello(interface, frame).is_err());
     }
@@ -171,7 +171,7 @@ impl Lan {
         self.failed += u64::from(!queue.push((interface, outgoing), clock::now()));
     }
 
-    /// Gives up to `max` frames of each queue their turn. `permit` gets each of them with the time at which it would leave.
+    /// Tries to send up to `max` frames from each queue, and returns the outcomes. `permit` gets each frame and its send time.
     pub(super) fn send(
         &mut self,
         max: usize,
@@ -198,7 +198,7 @@ impl Lan {
         self.failed
     }
 
-    /// Counts a failure, and warns if a frame that somebody waits for is late.
+    /// Counts a failed or expired frame, and warns if an urgent frame is late.
     fn record(&mut self, turn: &Turn) {
         let (interface, outgoing) = turn.due;
         self.failed += u64::from(matches!(

@@ -11,22 +11,22 @@ use super::responder::Responder;
 use crate::ownership::interface::{Evidence, View};
 use crate::ownership::message::NodeName;
 
-/// Tracks pending owner checks, and whether this node has received any frame.
+/// Tracks pending liveness checks of VIP owners, and whether this node has received any frame.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    /// The member that was last asked whether it still answers for an address.
+    /// For each VIP, the member that was last asked whether it still announces the VIP.
     asked: BTreeMap<IpAddr, NodeName>,
     /// A frame of another host has arrived since the start.
     has_received: bool,
 }
 
 impl Liveness {
-    /// Whether a frame or a datagram of somebody else has arrived since the start.
+    /// Whether a frame or a datagram from another host has arrived since the start.
     pub(super) fn has_received(&self, ownership: View<'_>) -> bool {
         self.has_received || ownership.has_received()
     }
 
-    /// Records a frame from another host. Returns traffic evidence if ownership needs it.
+    /// Records a frame from another host. Returns traffic evidence if the ownership protocol needs proof that this node can receive.
     pub(super) fn received(
         &mut self,
         interface: u32,
@@ -46,8 +46,8 @@ impl Liveness {
         self.asked.remove(&address).map(Evidence::OwnerAnswered)
     }
 
-    /// Asks on these interfaces whether a silent member still answers for one of its addresses: by a hello, which only the member can
-    /// answer, or by ARP where its hellos never arrived.
+    /// Asks on these interfaces whether a silent member still answers for one of its VIPs: by a hello, which only the member can answer, or
+    /// by ARP where its hellos never arrived.
     pub(super) fn check_owner(
         &mut self,
         (member, address): (&NodeName, IpAddr),
@@ -66,7 +66,7 @@ impl Liveness {
     }
 }
 
-/// Asks some hosts for their MAC addresses. No member can show that this node receives if all of them are gone.
+/// Probes LAN hosts by ARP or NDP to test whether this node can receive. Members cannot show that if all of them are down.
 pub(super) fn check_reception(
     lan: &mut Lan,
     hellos: &Hellos,
@@ -75,7 +75,7 @@ pub(super) fn check_reception(
     now: Duration,
 ) -> Option<Evidence> {
     if !has_carrier(lan, ownership) {
-        // The silence is explained, and no message of this node can mislead the others. So it may go on where it has a LAN.
+        // Carrier loss explains the silence, and this node cannot mislead other members. So it may keep announcing on its other LANs.
         let goes_on = hellos.has_lan(|net| responder.is_used(net)) && responder.could_announce();
         return goes_on.then_some(Evidence::Traffic);
     }
@@ -84,8 +84,8 @@ pub(super) fn check_reception(
     (!asked).then_some(Evidence::NoStation)
 }
 
-/// A member asks for an address of this node. If that is on another LAN, this node receives where it matters, and its silent interface
-/// does not send either: the members' switch may have failed.
+/// Handles a member's check of a VIP that this node announces. Returns traffic evidence if the VIP is not on the interface for member
+/// traffic: this node still receives on the VIP's LAN, and only the members' switch may have failed.
 pub(super) fn asked_for(
     address: IpAddr,
     lan: &Lan,

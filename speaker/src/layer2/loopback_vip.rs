@@ -1,9 +1,10 @@
 //! Adds the control-plane VIP to the loopback interface of the machine that holds it.
 //!
-//! The address is on the loopback interface, where no kubelet or CNI plugin looks for a node's address. It has a short lifetime that
-//! the speaker renews, so it ends by itself when the speaker does.
+//! The VIP is on the loopback interface, where no kubelet or CNI plugin looks for a node's address. It has a short lifetime that the
+//! speaker renews, so it ends by itself when the speaker does.
 //!
-//! A move strands the connections to the address, and a client that only listens, as a watch does, would not notice. So they are aborted.
+//! A move strands the connections to the VIP, and a client that only listens, as a watch does, would not notice. So the connections are
+//! aborted.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,9 +21,9 @@ use crate::ownership::Machine;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holding {
-    /// Another member holds the address, and this one no longer does.
+    /// Another member holds the control-plane VIP, and this one no longer does.
     pub(crate) is_elsewhere: bool,
-    /// A majority has confirmed the holder, so the address does not move back when a partition heals.
+    /// A majority has confirmed the holder, so the control-plane VIP does not move back when a partition heals.
     pub(crate) is_confirmed: bool,
 }
 
@@ -37,7 +38,7 @@ pub struct LoopbackVip {
 impl LoopbackVip {
     /// The desired state. `is_here`: this node announces the VIP.
     pub(crate) fn desired(machine: &Machine, is_here: bool, lifetime: Duration) -> Self {
-        // During a start or a handover, the claim is ahead of this node's announcements.
+        // During a start or a handover, the ownership claim is ahead of this node's announcements.
         let mut claims = machine.owners().map(|(_, claim)| claim);
         let claim = claims.find(|c| machine.is_settled() && (c.node == *machine.me()) == is_here);
         Self {
@@ -50,8 +51,8 @@ impl LoopbackVip {
     }
 }
 
-/// Applies each state that arrives, and aborts the connections to `ports` after a move. Run this on its own thread: a netlink request may
-/// block for long enough to delay a heartbeat.
+/// Adds, renews or removes the control-plane VIP on loopback as `states` changes, and aborts the connections to `ports` after a move. Run
+/// this on its own thread: a netlink request may block for long enough to delay a heartbeat.
 ///
 /// # Errors
 ///
@@ -68,7 +69,7 @@ pub async fn keep_on_loopback(
              an IPv6 address"
         ))
     };
-    // Test for CAP_NET_ADMIN on an interface that does not exist, so that its lack shows now and not when the holder dies.
+    // Test for CAP_NET_ADMIN on an interface that does not exist, so that a missing capability shows now and not at failover.
     match remove(&handle, (address, i32::MAX.cast_unsigned())).await {
         Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -libc::ENODEV => {}
         other => _ = other.map_err(failed)?,
@@ -94,10 +95,10 @@ pub async fn keep_on_loopback(
         if has_moved {
             was_elsewhere = holding.is_elsewhere;
             let stranded = if holding.is_elsewhere {
-                // A local client may have connected again before the address was removed.
+                // A local client may have connected again before the VIP was removed.
                 tcp::list(is_served_here).await
             } else {
-                // The kernel drops the former holder's resets, because they come from an address that is local now.
+                // The kernel drops the former holder's TCP resets, because they come from the VIP, which is local now.
                 tcp::list(is_served_elsewhere).await
             };
             warn_if_failed(stranded.and_then(|all| tcp::abort(&all)));
@@ -106,8 +107,8 @@ pub async fn keep_on_loopback(
     Ok(())
 }
 
-/// Resets the stranded connections. The kernel sends resets only from a local address, so this first adds the address for a second: it may
-/// have expired while the process was paused.
+/// Resets the TCP connections stranded by a VIP move. The kernel sends resets only from a local address, so this first adds the VIP for a
+/// second: it may have expired while the process was paused.
 async fn reset_clients(
     handle: &Handle,
     address: IpAddr,
@@ -117,8 +118,7 @@ async fn reset_clients(
     if stranded.is_empty() {
         return Ok(());
     }
-    // Resolve the clients first. An ARP request caused by a reset would have the address as its sender, and draw the LAN's traffic back
-    // here.
+    // Resolve the clients first. An ARP request caused by a reset would have the VIP as its sender, and draw the LAN's traffic back here.
     let clients = stranded.iter().map(|connection| connection.ends()[1].ip());
     neighbour::probe(&Vec::from_iter(clients.filter(|ip| *ip != address)));
     let added = leave(handle, (address, LOOPBACK), Duration::from_secs(1)).await;

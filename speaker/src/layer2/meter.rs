@@ -9,7 +9,7 @@ use ferrolb_api::ObjectKey;
 /// The maximum number of VIPs with their own counters. Each VIP adds several time series.
 const MAX_METERED_ADDRESSES: usize = 1000;
 
-/// The counts of one VIP that this node announces.
+/// The ARP and NDP counters of one VIP that this node announces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// The Services that use the VIP.
@@ -22,7 +22,7 @@ pub struct Counts {
     pub gratuitous: u64,
 }
 
-/// The counts of the VIPs that this node announces; clones share them. Counts begin anew if a VIP leaves and comes back.
+/// The ARP and NDP counters of the VIPs that this node announces; clones share them. They reset if a VIP leaves and comes back.
 #[derive(Clone, Debug, Default)]
 pub struct Meter(Arc<Mutex<BTreeMap<IpAddr, Counts>>>);
 
@@ -43,7 +43,7 @@ impl Meter {
         });
     }
 
-    /// Changes the counts of a VIP, if it is counted.
+    /// Updates a VIP's ARP and NDP counters, if it has any.
     pub(crate) fn count(&self, address: &IpAddr, change: impl FnOnce(&mut Counts)) {
         self.with(|all| all.get_mut(address).map(change));
     }

@@ -15,7 +15,7 @@
 //! | `lan` | the interfaces with their sockets and queues |
 //! | `strict_arp` | whether the kernel answers for another proxy's addresses |
 //!
-//! Below them are `apply` (sending), [`link`] (choice of interfaces, packet sockets) and [`frame`] (encoding).
+//! The lower layers are `apply` (sending), [`link`] (choice of interfaces, packet sockets) and [`frame`] (encoding).
 
 mod announcements;
 mod announcer;

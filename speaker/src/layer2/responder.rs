@@ -38,7 +38,7 @@ const MAX_FRAMES_PER_STEP: usize = 512;
 /// The ARP and NDP responder for the VIPs on this node's LANs.
 #[derive(Debug)]
 pub(crate) struct Responder {
-    /// See [`Settings::probes`].
+    /// Whether to probe the LAN for IP conflicts. See [`Settings::probes`].
     probes: bool,
     meter: Meter,
     /// Where this node could announce each VIP, or why it cannot.
@@ -46,7 +46,7 @@ pub(crate) struct Responder {
     announcements: Announcements,
     detection: ConflictDetection,
     external_ips: ExternalIpChecks,
-    /// When everything is announced again, because ownership asked for it.
+    /// When to announce all VIPs again, as requested by the ownership protocol.
     reannounce_at: Option<Duration>,
     /// Announcements were due before this node had received anything.
     postponed: bool,
@@ -79,7 +79,7 @@ impl Responder {
         cx: &mut Context<'_>,
     ) -> Moved {
         for &address in addresses {
-            // The member that announces a VIP, or did until its restart, has already asked the LAN about it.
+            // The member that announces a VIP, or did until its restart, has already probed it for conflicts.
             let is_held =
                 || cx.ownership.owner(address).is_some() || lan.links().is_leftover(address);
             let may_skip = || !self.probes || is_held();
@@ -179,8 +179,8 @@ impl Responder {
         }
     }
 
-    /// Passes a foreign claim to an externalIP on to its check, and returns whether it did. The elected node and a member that is not
-    /// heard are treated as for any other VIP.
+    /// Records another host's claim to an externalIP, and returns true if the claim needs no further handling. Returns false for other
+    /// VIPs, and for a claim by the externalIP's owner or an unreachable member.
     fn checks_external_ip(
         &mut self,
         (address, interface): (IpAddr, u32),
@@ -209,7 +209,7 @@ impl Responder {
         true
     }
 
-    /// Who has turned out to answer for which externalIP since the last call. `None`: nobody else does.
+    /// Takes the findings since the last call: the other host that answers for each externalIP, or `None` if no host does.
     pub(super) fn take_answerers(&mut self) -> BTreeMap<IpAddr, Option<Owner>> {
         self.external_ips.take_findings()
     }
@@ -255,7 +255,7 @@ impl Responder {
                 _ if !self.announcements.contains(binding) || is_yielded() => Permit::Never,
                 _ if cx.ownership.may_answer(address, now) => Permit::Now,
                 Outgoing::Answer(_) => Permit::Never,
-                // A loop that was paused announces nothing until it has synchronised again.
+                // After a process pause, announce nothing until VIP ownership is synchronised again.
                 _ => Permit::Later,
             }
         });
@@ -290,7 +290,7 @@ impl Responder {
             && ownership.may_answer(address, now)
     }
 
-    /// Queues the probes that are due.
+    /// Queues the IP conflict probes that are due.
     pub(super) fn probe(&mut self, lan: &mut Lan, cx: &mut Context<'_>) {
         let dirty = &mut cx.stale.eligibility;
         let lacks_endpoint = |member: &NodeName, address| {
@@ -354,12 +354,12 @@ impl Responder {
         &mut self.detection
     }
 
-    /// Where this node could announce a VIP.
+    /// The interfaces on which this node could announce a VIP.
     pub(super) fn eligible_on(&self, address: IpAddr) -> Option<&Interfaces> {
         self.desired.get(&address)?.as_ref().ok()
     }
 
-    /// Whether this node is eligible for any VIP, or would be without a member that it does not hear.
+    /// Whether this node is eligible for any VIP, or would be if an unreachable member did not claim the VIP.
     pub(super) fn could_announce(&self) -> bool {
         let mut all = self.desired.values();
         all.any(|on| matches!(on, Ok(_) | Err(Reason::MemberUnheard)))
@@ -371,7 +371,7 @@ impl Responder {
         within.next().is_some()
     }
 
-    /// The VIPs that were decided, each with whether this node could announce it.
+    /// The VIPs whose eligibility has been computed, each with whether this node could announce it.
     pub(crate) fn decided(&self) -> impl Iterator<Item = (IpAddr, bool)> {
         self.desired.iter().map(|(a, on)| (*a, on.is_ok()))
     }
@@ -399,12 +399,12 @@ impl Responder {
         }
     }
 
-    /// Who else claims a VIP.
+    /// The other host or member that claims a VIP, if any.
     pub(crate) fn conflict(&self, address: IpAddr, ownership: View<'_>) -> Option<Conflict> {
         self.detection.conflict(address, ownership)
     }
 
-    /// Begins or ends the counts of a VIP, and names its Services in them.
+    /// Creates or removes a VIP's ARP and NDP counters, and labels them with its Services.
     pub(crate) fn update_meter(&self, address: IpAddr, state: &State) {
         let announced = self.announcements.interfaces(address).is_some();
         let services = state.services(address).filter(|_| announced);

@@ -1,5 +1,5 @@
-//! Beside another proxy, its dummy interface has the addresses of all Services, on every node. Unless `arp_ignore` is set, the kernel
-//! answers ARP for them on every interface (ip-sysctl), so every node answers for every address. kube-proxy sets it if its
+//! Checks for strict ARP. Another proxy's dummy interface has the IPs of all Services, on every node. Unless `arp_ignore` is set, the
+//! kernel answers ARP for them on every interface (ip-sysctl), so every node answers for every address. kube-proxy sets the sysctl if its
 //! configuration says `strictARP: true`.
 
 use std::time::Duration;

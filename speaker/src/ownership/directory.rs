@@ -38,12 +38,12 @@ impl Directory {
         self.addresses.len() > 1
     }
 
-    /// Where a member listens.
+    /// The IP at which a member listens, if known.
     pub(crate) fn address(&self, member: &NodeName) -> Option<IpAddr> {
         self.addresses.get(member).copied().flatten()
     }
 
-    /// Where this node listens.
+    /// The IP at which this node listens for member traffic, if known.
     pub(crate) fn own_address(&self) -> Option<IpAddr> {
         self.address(&self.me)
     }
@@ -54,7 +54,7 @@ impl Directory {
         all.find(|(_, at)| **at == Some(ip)).map(|(name, _)| name)
     }
 
-    /// Addresses that several members are said to have, and members that this node's socket cannot reach.
+    /// The problems with member IPs: an IP that several members share, and members of another IP family than this node.
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let mut at: BTreeMap<IpAddr, Vec<String>> = BTreeMap::new();
         for (name, address) in &self.addresses {

@@ -27,29 +27,29 @@ pub(crate) struct Update {
     pub moved: BTreeSet<IpAddr>,
     /// VIPs that may have another owner now.
     pub reassigned: BTreeSet<IpAddr>,
-    /// This node has settled, or is unsettled again.
+    /// This node has finished synchronising VIP ownership, or has started again.
     pub settled_changed: bool,
-    /// When to announce everything again: others may have taken this node for dead, and announced its VIPs.
+    /// When to announce all VIPs again: other members may have taken this node for dead, and announced its VIPs.
     pub reannounce_at: Option<Duration>,
-    /// Silent members, each with one of its VIPs. If one still answers for it, that is [`Evidence::OwnerAnswered`].
+    /// Silent members to probe on the LAN, each with one of its VIPs. Report a reply as [`Evidence::OwnerAnswered`].
     pub check_owners: Vec<(NodeName, IpAddr)>,
-    /// Nothing has arrived for a while: ask any host for an answer. The result is [`Evidence::Traffic`] or [`Evidence::NoStation`].
+    /// No packet has arrived for a while: probe LAN hosts. The result is [`Evidence::Traffic`] or [`Evidence::NoStation`].
     pub check_reception: bool,
 }
 
 /// An announcer's observation of the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// Something from another host arrived where the members talk, or silence there is no reason to leave the other LANs. It matters
-    /// only if [`View::needs_traffic`].
+    /// Another host's frame arrived on the interface for member traffic, or silence there is no reason to stop announcing on other LANs.
+    /// Matters only if [`View::needs_traffic`].
     Traffic,
-    /// There is no host to ask, so silence proves nothing.
+    /// No LAN host is known to probe, so silence does not prove a receive failure.
     NoStation,
     /// This silent member still answers for its VIP.
     OwnerAnswered(NodeName),
     /// Whether the network for member traffic is connected.
     Carrier(bool),
-    /// A member that this node does not hear announces this VIP too, and has the better claim.
+    /// An unreachable member announces this VIP too, and has the better claim.
     Yielded(IpAddr),
 }
 
@@ -102,17 +102,17 @@ impl<'a> View<'a> {
         self.machine.alive().cloned().collect()
     }
 
-    /// Whether this member is alive or held.
+    /// Whether the member's agent is responding or only briefly away.
     pub(crate) fn is_live(self, member: &NodeName) -> bool {
         self.machine.is_live(member)
     }
 
-    /// The members' keys, to seal what an announcer sends itself.
+    /// The members' shared keys, with which layer 2 encrypts its hellos.
     pub(crate) fn keys(self) -> &'a Keys {
         self.keys
     }
 
-    /// Whether this node knows the other members' claims.
+    /// Whether this node has learnt which member owns each VIP.
     pub(crate) fn is_settled(self) -> bool {
         self.machine.is_settled()
     }
@@ -132,7 +132,7 @@ impl<'a> View<'a> {
         self.machine.owner(&address).map(|claim| &claim.node)
     }
 
-    /// Whether this member takes part in this node's decisions.
+    /// Whether the member counts as reachable: its messages arrive, or its agent stopped only a short time ago.
     pub(crate) fn hears_from(self, member: &NodeName) -> bool {
         self.machine.hears_from(member)
     }
@@ -151,7 +151,7 @@ impl<'a> View<'a> {
         self.machine.timers()
     }
 
-    /// Whether this node hears fewer than half of the members.
+    /// Whether this node reaches fewer than half of the members.
     pub(crate) fn is_minority(self) -> bool {
         self.machine.is_minority()
     }
@@ -163,7 +163,7 @@ impl<'a> View<'a> {
         weight.is_none_or(|weight| weight & UNSERVED_BIT == 0) || !self.is_minority()
     }
 
-    /// Whether this node gives the VIP up at once to a member that it does not hear.
+    /// Whether this node gives the VIP up at once to an unreachable member that also claims it.
     pub(crate) fn yields(self, address: IpAddr) -> bool {
         self.machine.yields(&address)
     }

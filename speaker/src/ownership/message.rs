@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The longest node name in bytes: a DNS subdomain, as Kubernetes requires for Node names.
 pub const MAX_NAME: usize = 253;
 
-/// The maximum number of watchers in a heartbeat.
+/// The maximum number of members to which a node sends heartbeats.
 pub const MAX_WATCHERS: usize = 3;
 
 /// The largest multiplier of a member's timers. Lifeguard's local health multiplier has the same limit.
@@ -79,11 +79,11 @@ impl fmt::Debug for NodeName {
     }
 }
 
-/// The status of a member in some node's view. The variants are in order of belief: within one incarnation a later variant
-/// overrides an earlier one.
+/// The status of a member in some node's view. The variants are in order of precedence: within one incarnation a later variant overrides an
+/// earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Status {
-    /// On the list, never heard.
+    /// The member is listed, but has never responded.
     Unknown,
     /// The member's agent is running.
     Alive,
@@ -96,13 +96,13 @@ pub enum Status {
 /// A message that fits one datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Sent every heartbeat interval to the nodes that the sender chose as its watchers.
+    /// Sent every heartbeat interval to the nodes that the sender chose to monitor it.
     Heartbeat(Heartbeat),
     /// "Are you there?" Anyone answers with `Pong`.
     Ping,
     /// The answer to `Ping`.
     Pong,
-    /// "You are not among my watchers (any more)."
+    /// "I send you no heartbeats, so stop monitoring me."
     Unwatch,
     /// "I have not heard `member`. Please ping it and report to me."
     Suspect {
@@ -111,28 +111,28 @@ pub enum Message {
     },
     /// The answer to `Suspect`.
     Answer {
-        /// The member in question.
+        /// The suspected member that the sender was asked to ping.
         member: NodeName,
         /// Whether the sender received a message from `member` after the `Suspect` request.
         heard: bool,
     },
     /// "I have merged your `State` with this `seq`, which asked for an acknowledgement."
     Ack {
-        /// The `seq` of that `State`.
+        /// The `seq` of the acknowledged `State`.
         seq: u64,
     },
-    /// Members, claims, eligibility: death notice, refutation, grant, delta, full transfer, probe.
+    /// All or part of the sender's view of member statuses, VIP claims and eligibility.
     State(State),
     /// "My agent is about to stop. Hold my VIPs while my node answers." Sent twice.
     Goodbye {
         /// The sender's incarnation.
         incarnation: u64,
-        /// How long to hold, in milliseconds; the receiver's own configuration caps it.
+        /// How long the sender keeps its VIPs, in milliseconds; the receiver's own configuration caps it.
         hold_ms: u32,
     },
-    /// A payload of the node for the agreement on allocation, at most [`MAX_OPAQUE`] bytes. The machine ignores it.
+    /// A payload with which nodes agree on IP allocation, at most [`MAX_OPAQUE`] bytes. The state machine ignores it.
     Opaque(Vec<u8>),
-    /// An announcer's payload about this node's interfaces, at most `MAX_OPAQUE` bytes. The machine ignores it.
+    /// Layer 2's report on the sender's interfaces, at most `MAX_OPAQUE` bytes. The state machine ignores it.
     LinkStates(Vec<u8>),
 }
 
@@ -172,12 +172,12 @@ impl Asks {
     }
 }
 
-/// The sign of life, with digests that reveal lost messages.
+/// A periodic liveness message, with state digests that reveal lost updates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The sender's incarnation.
     pub incarnation: u64,
-    /// Whether the sender is settled. Its digests mean something only if it is.
+    /// Whether the sender has learnt the VIP owners. Only then do its digests describe the current state.
     pub settled: bool,
     /// The sender's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
@@ -185,24 +185,24 @@ pub struct Heartbeat {
     pub watchers: Vec<NodeName>,
     /// Digest of the sender's members and their eligibility.
     pub members: u64,
-    /// Digest of the sender's claims.
+    /// Digest of the sender's table of VIP claims.
     pub claims: u64,
 }
 
-/// A piece of the sender's view, or the whole view in `parts` parts.
+/// A piece of the sender's view of members and VIP claims, or the whole view in `parts` parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     /// The sender's incarnation.
     pub incarnation: u64,
-    /// Whether the sender is settled; an unsettled sender states no claims.
+    /// Whether the sender has learnt the VIP owners. Until then, it sends no claims.
     pub settled: bool,
     /// The sender's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
     /// The receiver's status in the sender's view, if the receiver needs to know it.
     pub you: Option<(Status, u64)>,
-    /// Whether this is a part of the sender's whole table.
+    /// Whether this is a part of the sender's whole table of members and VIP claims.
     pub full: bool,
-    /// Whether the sender asks for the receiver's whole table.
+    /// Whether the sender asks for the receiver's whole table of members and VIP claims.
     pub want: bool,
     /// Whether the sender asks for an `Ack`.
     pub ack: bool,
@@ -210,43 +210,43 @@ pub struct State {
     pub vote: bool,
     /// The number of this message. All parts of a transfer share one. Unique per sender and incarnation.
     pub seq: u64,
-    /// Which part, from 0.
+    /// The index of this datagram within a split message, from 0.
     pub part: u16,
-    /// The number of parts, at least 1.
+    /// The number of datagrams that the message was split into, at least 1.
     pub parts: u16,
     /// Members as the sender sees them.
     pub members: Vec<MemberEntry>,
-    /// Claims as the sender sees them.
+    /// VIP ownership claims as the sender sees them.
     pub claims: Vec<ClaimEntry>,
-    /// Parts of eligibility lists.
+    /// Parts of the lists of VIPs that each node may announce.
     pub eligible: Vec<Eligible>,
-    /// Changes of eligibility lists.
+    /// Incremental changes to the lists of VIPs that each node may announce.
     pub changes: Vec<EligibleChange>,
 }
 
 /// A member in a [`State`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEntry {
-    /// The node.
+    /// The member's node name.
     pub node: NodeName,
-    /// The member's incarnation.
+    /// The member's incarnation number, which rises when it restarts or refutes a status.
     pub incarnation: u64,
     /// The member's status in the sender's view.
     pub status: Status,
-    /// Whether the member is settled in this incarnation.
+    /// Whether the member has learnt the VIP owners in this incarnation.
     pub settled: bool,
     /// The member's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
-    /// With `Held`: the rest of the hold in milliseconds. The receiver caps it.
+    /// With `Held`: for how many more milliseconds the member keeps its VIPs. The receiver caps it.
     pub hold_ms: u32,
 }
 
-/// A claim in a [`State`].
+/// A VIP ownership claim in a [`State`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimEntry {
     /// The claimed VIP.
     pub addr: IpAddr,
-    /// The claimant.
+    /// The node that claims the VIP.
     pub node: NodeName,
     /// Later claims have higher epochs.
     pub epoch: u64,
@@ -257,9 +257,9 @@ pub struct ClaimEntry {
 /// One part of a list of VIPs that some nodes may announce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eligible {
-    /// The nodes with this list, each with its own version of it; at most [`ELIGIBLE_NODES`].
+    /// The nodes that share this list of eligible VIPs, each with its own version of it; at most [`ELIGIBLE_NODES`].
     pub nodes: Vec<(NodeName, u64)>,
-    /// Which part of the sorted list, from 0.
+    /// Which part of the sorted VIP list, from 0.
     pub part: u16,
     /// The number of parts, at least 1. All parts but the last hold [`ELIGIBLE_PART`] VIPs.
     pub parts: u16,
@@ -270,11 +270,11 @@ pub struct Eligible {
 /// An incremental change to one node's eligibility list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EligibleChange {
-    /// The node.
+    /// The node whose eligibility list changed.
     pub node: NodeName,
     /// The list version that the change applies to. A receiver with another version ignores the change and waits for the whole list.
     pub from: u64,
-    /// The resulting version.
+    /// The eligibility list's version after the change.
     pub to: u64,
     /// VIPs that the node may now announce. `added` and `removed` together hold at most [`ELIGIBLE_PART`].
     pub added: Vec<IpAddr>,
@@ -295,28 +295,28 @@ fn addresses_size(addresses: &[IpAddr]) -> usize {
 }
 
 impl MemberEntry {
-    /// Bytes on the wire without the name, which appears once in the message's table of names.
+    /// Bytes on the wire without the node name, which appears once in the message's table of names.
     pub fn size(&self) -> usize {
         1 + 8 + 1 + 1 + 1 + 4
     }
 }
 
 impl ClaimEntry {
-    /// Bytes on the wire without the name.
+    /// Bytes on the wire without the node name.
     pub fn size(&self) -> usize {
         address_size(&self.addr) + 1 + 8 + 1
     }
 }
 
 impl Eligible {
-    /// Bytes on the wire without the names.
+    /// Bytes on the wire without the node names.
     pub fn size(&self) -> usize {
         1 + self.nodes.len() * 9 + 4 + addresses_size(&self.addresses)
     }
 }
 
 impl EligibleChange {
-    /// Bytes on the wire without the name.
+    /// Bytes on the wire without the node name.
     pub fn size(&self) -> usize {
         1 + 16 + addresses_size(&self.added) + addresses_size(&self.removed)
     }
@@ -349,7 +349,7 @@ impl State {
     }
 }
 
-/// Bytes of a name in the table of names.
+/// The encoded size of a node name in a `State` message's name table.
 pub fn name_size(name: &NodeName) -> usize {
     1 + name.as_str().len()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// Takes at most `max` members out of a set, the lowest first.
+/// Takes at most `max` elements out of a set, the lowest first.
 pub(crate) fn portion<T: Ord + Copy>(all: &mut BTreeSet<T>, max: usize) -> BTreeSet<T> {
     if all.len() <= max {
         return std::mem::take(all);

@@ -1,62 +1,62 @@
-//! The timers of the protocol, all scaled by one factor.
+//! The timers of the ownership protocol, all scaled by one factor.
 //!
-//! The values are those of the simulated protocol. They depend on each other: a helper must answer before the declaration, and
-//! the lateness check must be stricter than the declaration. So slow machines get one factor instead of one setting per timer.
+//! The values are those of the simulated protocol. They depend on each other: an indirect probe must finish, and a node must notice its own
+//! pause, before that node is declared dead. So slow machines get one factor instead of one setting per timer.
 
 use std::time::Duration;
 
-/// Timers. [`Timers::default`] is the protocol as simulated; [`Timers::scaled`] stretches it.
+/// The ownership protocol's timers. [`Timers::default`] has the values tested in simulation; [`Timers::scaled`] stretches them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timers {
     /// Interval between heartbeats.
     pub heartbeat: Duration,
-    /// Silence after which a member is pinged and other members are asked.
+    /// Silence after which a member is pinged and other members are asked to ping it too.
     pub suspect: Duration,
     /// Silence after which a member is declared dead, if others confirm.
     pub declare: Duration,
-    /// Silence after which a member is declared dead, if none of the helpers answers.
+    /// Silence after which a member is declared dead, if too few other members confirm the failure.
     pub declare_unanswered: Duration,
-    /// How long a helper listens after its own ping before it says "not heard".
+    /// How long a node that pings a silent member on another's behalf waits before it reports no reply.
     pub verdict: Duration,
-    /// Interval between copies of an unacknowledged grant.
+    /// Interval between retransmissions of an unacknowledged VIP assignment.
     pub grant_resend: Duration,
-    /// Extra wait of each placer rank after the previous one.
+    /// How much longer each member, in name order, waits than the previous one before choosing a VIP's owner.
     pub rank_delay: Duration,
-    /// Interval between full transfers to the same peer.
+    /// Interval between transfers of the full ownership table to the same peer.
     pub transfer_gap: Duration,
     /// A loop that did not run for this long was paused. It answers nothing until it has read what arrived meanwhile. If the
     /// pause exceeds this value times the multiplier that all members know, it counts as a restart.
     pub late: Duration,
-    /// How long an ineligible owner answers after another node has named its successor.
+    /// How long an ineligible owner keeps answering for a VIP after another node has named its successor.
     pub tail: Duration,
-    /// How long an ineligible owner answers while it has no successor.
+    /// How long an ineligible owner keeps answering for a VIP while it has no successor.
     pub grace: Duration,
-    /// How long others hold the VIPs of an agent that said goodbye.
+    /// How long a node keeps its VIPs after its agent stops cleanly.
     pub hold: Duration,
-    /// How long others hold the VIPs of an agent whose port closed without a goodbye.
+    /// How long a node keeps its VIPs after its agent's port closes without a clean stop.
     pub crash_hold: Duration,
     /// For this long after a member came back from the dead, the death notices that it sends are ignored.
     pub rumour: Duration,
-    /// A node at which nothing arrives for this long cannot receive. Shorter than the declaration, so that it declares nobody dead.
+    /// A node that gets no packet for this long concludes that it cannot receive. Shorter than `declare`, so that it declares nobody dead.
     pub receive_failure: Duration,
     /// A node that still gets death notices this long after refuting them concludes that it cannot send.
     pub send_failure: Duration,
     /// After this time without a death notice, a node assumes that no member considers it dead.
     pub silence: Duration,
-    /// A starting node settles after this time if it heard from all known nodes and none of them is settled.
+    /// How long a starting node waits to learn the VIP owners if all known nodes respond and are starting too.
     pub settle_all: Duration,
-    /// A starting node settles after this time if it has had messages from a majority of the known nodes and none is settled.
+    /// How long a starting node waits to learn the VIP owners if a majority of the known nodes respond and are starting too.
     pub settle_majority: Duration,
-    /// A starting node settles after this time if neither `settle_all` nor `settle_majority` applies.
+    /// How long a starting node waits to learn the VIP owners if neither `settle_all` nor `settle_majority` applies.
     pub settle_alone: Duration,
-    /// Added to the three settle times after a pause, so that nodes that were not paused go first.
+    /// Added to the other `settle_*` waits after a process pause, so that nodes that were not paused go first.
     pub settle_paused: Duration,
-    /// A VIP that was never claimed, or that nobody could take, is not placed for this long while a live member is unsettled.
+    /// A VIP that was never claimed, or that nobody could take, gets no owner for this long while a live member is still joining.
     pub boot_wait: Duration,
-    /// How long a new or previously unplaceable VIP waits for a settled member that cannot take it yet.
+    /// How long a new or previously unplaceable VIP waits for all members to become eligible before it gets an owner.
     pub gather: Duration,
-    /// If all nodes were draining, a VIP moves this long after the first node stops draining. Each node health-checks its other proxy
-    /// once a second.
+    /// If all nodes were draining, a VIP moves this long after the first node stops draining. Each node health-checks an external proxy,
+    /// such as kube-proxy, once a second.
     pub rally: Duration,
     /// A node that a VIP prefers must be available for this long before the VIP moves to it.
     pub prefer: Duration,
@@ -64,7 +64,7 @@ pub struct Timers {
     pub balance: Duration,
     /// Claims for VIPs that don't exist here are forgotten after this time.
     pub forget: Duration,
-    /// Two stalls within this time lengthen this node's timers. The timers return to normal after this time without stalls.
+    /// Two main loop stalls within this time lengthen this node's timers. The timers return to normal after this time without stalls.
     pub calm: Duration,
 }
 
@@ -113,8 +113,8 @@ impl Timers {
     /// All timers times `factor` (1.0: as simulated). All nodes of a cluster need the same factor. A factor that is not a
     /// positive number counts as 1.
     ///
-    /// A factor below 1 shortens only failure detection. Restarts, handovers and starts take as long as ever, and so does what
-    /// waits for them.
+    /// A factor below 1 shortens only failure detection. Restarts, handovers and starts take as long as ever, and so do the timers that
+    /// wait for them.
     #[must_use]
     pub fn scaled(&self, factor: f64) -> Self {
         let factor = if factor.is_finite() && factor > 0.0 {

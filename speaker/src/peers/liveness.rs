@@ -1,4 +1,4 @@
-//! The state machine that the parent module draws. Pure.
+//! The Up, Suspect and Down state machine for one peer. Pure.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl Liveness {
         self.state
     }
 
-    /// `is_connected`: this node reaches other machines, so the fault is not its own.
+    /// Advances a peer between Up, Suspect and Down. `is_connected`: this node reaches other machines, so the fault is not local.
     pub(super) fn step(
         &mut self,
         is_failing: bool,

@@ -35,10 +35,10 @@ use crate::ownership::message::{NodeName, Status};
 use crate::ownership::timers::Timers;
 use crate::state::State;
 
-/// The least time between two choices of sample pods, unless a verdict is near. Choosing reads all endpoints.
+/// The minimum time between selections of the pods to ping, unless a pod network failure is suspected. Selecting reads all endpoints.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The part of the peer table that is stored for the next agent. Each list maps node names to node IPs. Internal.
+/// The reachability results that persist across agent restarts. Each list maps node names to node IPs. Internal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verdicts {
@@ -50,21 +50,21 @@ pub struct Verdicts {
     pub unreachable: BTreeMap<String, IpAddr>,
 }
 
-/// Connects the [`PeerTable`] to the sockets, the objects and the table's readers.
+/// Pings nodes and pods for the [`PeerTable`], and publishes their liveness states.
 #[derive(Debug)]
 pub(crate) struct Prober {
     table: PeerTable,
     peers: watch::Sender<Peers>,
-    /// `None`: endpoints are not judged, so no pod is pinged.
+    /// Publishes the reachability results to persist. `None`: endpoints are never excluded, so no pod is pinged.
     verdicts: Option<watch::Sender<Verdicts>>,
     samples: BTreeMap<String, Vec<IpAddr>>,
-    /// When the samples were chosen, and from which [`State::version`].
+    /// When the pods to ping were chosen, and from which [`State::version`].
     sampled: Option<(Duration, u64)>,
     are_members_stale: bool,
 }
 
 impl Prober {
-    /// `peers` and `verdicts` hold the table of the previous agent.
+    /// Creates the prober. `peers` and `verdicts` initially hold the previous agent's liveness results.
     pub(crate) fn new(
         me: NodeName,
         timers: Timers,
@@ -99,7 +99,7 @@ impl Prober {
         self.are_members_stale = true;
     }
 
-    /// Chooses the sample pods again if that is due. The state must be complete.
+    /// Reselects the pods to ping, if due. `state` must have all pending object changes applied.
     pub(crate) fn resample(&mut self, state: &State, now: Duration) {
         let is_due = |(at, version)| {
             // Pods that have just gone silent may have been deleted.
@@ -115,7 +115,7 @@ impl Prober {
         }
     }
 
-    /// Sends the pings that are due, and publishes the table. Returns whether the table may have changed.
+    /// Sends the pings that are due, and publishes the peers' liveness states. Returns whether the states may have changed.
     pub(crate) fn step(&mut self, ownership: &mut Ownership, now: Duration) -> bool {
         if self.sampled.is_none() {
             return false;

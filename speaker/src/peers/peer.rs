@@ -1,6 +1,6 @@
 //! One row of the peer table: when to probe a node, and which states its replies imply. Pure.
 //!
-//! Silence is counted in probes and not in time, so a stall of this node is nobody's silence.
+//! Silence is counted in probes and not in time, so a stall of this node does not count against a peer.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -36,12 +36,12 @@ pub(super) struct Member {
     pub(super) samples: Vec<IpAddr>,
 }
 
-/// The fate of a new connection to a node whose pods do not reply.
+/// How new connections are handled for a node whose pods do not reply to pings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
     /// The connection goes to other endpoints, if there are any.
     LeftOut,
-    /// The connection is sent there, and probably lost.
+    /// The connection still goes to the silent pods, and probably lost.
     Silent,
 }
 
@@ -66,7 +66,7 @@ impl Probe {
 /// Why a node's endpoints stay excluded although the node may be replying.
 #[derive(Debug, Clone, Copy)]
 enum Probation {
-    /// The previous agent had excluded them, and this agent collects its own evidence until this time.
+    /// The previous agent had excluded the node's endpoints, and this agent collects its own evidence until this time.
     Restored { until: Duration },
     /// The node was Down until `since`. If it has rebooted, Kubernetes still lists pods that no longer run.
     AfterDown { since: Duration, incarnation: u64 },
@@ -79,7 +79,7 @@ pub(super) struct Row {
     is_local: bool,
     agent_since: Duration,
     boot: Option<u64>,
-    /// The node IP answered pings while the agent last ran. Silence excludes the endpoints only if the node IP or a pod did.
+    /// The node IP answered pings while the agent last ran. Silence excludes the endpoints only if the node IP or a pod used to answer.
     is_pingable: bool,
     /// The pings to the node IP since its last reply.
     lost_pings: u8,
@@ -87,11 +87,11 @@ pub(super) struct Row {
     lost_probes: u8,
     is_silent: bool,
     last_reply: Duration,
-    /// `None`: the next probe is due at once.
+    /// When the node was last probed. `None`: the next probe is due at once.
     last_probe: Option<Duration>,
     next_node_ping: Duration,
     pods: Pods,
-    /// Since when only the pods have been silent, with no second source.
+    /// Since when the node has replied but its pods have not, with no other member confirming a failure.
     unconfirmed_since: Duration,
     probation: Option<Probation>,
     node: Liveness,
@@ -121,7 +121,7 @@ impl Row {
         }
     }
 
-    /// Starts from the state in which the previous agent had the endpoints.
+    /// Restores the liveness state that the previous agent stored for the node's endpoints.
     pub(super) fn restore(&mut self, state: PeerState, timers: &Timers, now: Duration) {
         self.endpoints = Liveness::new(state, now);
         let until = now + timers.silence;
@@ -134,7 +134,7 @@ impl Row {
         }
         if member.agent != self.member.agent {
             self.agent_since = now;
-            // The watchers have pinged the kernel while the heartbeat was overdue, so one more probe decides.
+            // Members have already pinged the node while its heartbeat was overdue, so one more probe decides.
             if member.agent == Agent::Dead && now >= self.last_reply + timers.suspect {
                 self.lost_probes = self.lost_probes.max(MAX_LOST_PROBES - 1);
             }
@@ -174,7 +174,7 @@ impl Row {
         self.member.agent == Agent::Settled && now >= self.agent_since + timers.silence
     }
 
-    /// Skips the wait for the next probe, unless a verdict depends on the reply to the last one.
+    /// Skips the wait for the next probe, unless declaring the node silent depends on the reply to the last one.
     pub(super) fn probe_now(&mut self) {
         if self.is_silent || self.lost_probes < MAX_LOST_PROBES {
             self.last_probe = None;
@@ -198,7 +198,7 @@ impl Row {
         !self.is_local
     }
 
-    /// Records a reply of any kind.
+    /// Records any reply from the node, its agent or its pods.
     pub(super) fn replied(&mut self, now: Duration) {
         if self.is_silent {
             self.lost_pings = self.lost_pings.min(1);
@@ -220,12 +220,12 @@ impl Row {
         matches!(self.member.agent, Agent::Settled | Agent::Starting)
     }
 
-    /// Whether a verdict on the pods is near.
+    /// Whether the node's pods are silent and about to be declared failed.
     pub(super) fn doubts_pods(&self) -> bool {
         self.pods.is_accused() && !self.pods.is_failing() && self.lost_pings <= MAX_LOST_PROBES
     }
 
-    /// Whether a verdict is near, so that the next probe cannot wait for a heartbeat.
+    /// Whether the node or its pods may soon be declared silent, so that the next probe cannot wait for a heartbeat.
     pub(super) fn is_urgent(&self) -> bool {
         !self.is_silent && (self.lost_probes > 0 || self.pods.is_overdue() || self.doubts_pods())
     }
@@ -248,7 +248,7 @@ impl Row {
         self.last_probe.map_or(Duration::ZERO, |at| at + interval)
     }
 
-    /// Sends a probe. `send` returns whether any ping has left; a probe that could not leave is nobody's silence.
+    /// Probes the node. `send` returns whether any ping was sent; an unsent probe does not count against the node.
     pub(super) fn probe(&mut self, now: Duration, send: impl FnOnce(Probe) -> bool) {
         self.is_silent = self.lost_probes >= MAX_LOST_PROBES;
         self.last_probe = Some(now);
@@ -275,7 +275,7 @@ impl Row {
         }
     }
 
-    /// Advances both state machines.
+    /// Advances the Up, Suspect or Down state of the node and of its endpoints.
     pub(super) fn judge(&mut self, is_connected: bool, timers: &Timers, now: Duration) {
         let is_unreachable = self.is_silent && (self.is_pingable || self.pods.has_replied());
         if is_unreachable && self.endpoints.state() == PeerState::Down {
@@ -296,7 +296,7 @@ impl Row {
             .step(is_failing && !self.is_local, is_connected, timers, now);
     }
 
-    /// Whether the probation ends without a reply from a pod.
+    /// Whether the node's excluded endpoints may be used again although no pod has replied.
     fn has_passed_probation(&self, timers: &Timers, now: Duration) -> bool {
         self.probation.is_some_and(|probation| match probation {
             Probation::Restored { until } => now >= until,
@@ -315,7 +315,7 @@ impl Row {
         }
     }
 
-    /// `None`: there is no evidence against the node's endpoints.
+    /// How connections to the node's unreachable endpoints are handled. `None`: there is no evidence of a failure.
     pub(super) fn reach(&self) -> Option<Reach> {
         if self.endpoints.state() == PeerState::Up {
             self.pods.is_failing().then_some(Reach::Silent)
@@ -324,7 +324,7 @@ impl Row {
         }
     }
 
-    /// Whether to ask the other members about these pods. A dead node needs no second opinion.
+    /// Whether to ask the other members to ping the node's silent pods. A dead node needs no second opinion.
     pub(super) fn needs_opinion(&self) -> bool {
         self.pods.is_missed() && (self.member.agent != Agent::Dead || self.lost_probes <= 1)
     }

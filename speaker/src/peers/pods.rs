@@ -5,10 +5,10 @@
 
 use std::net::IpAddr;
 
-/// The pods are missed after this many lost pings, which go to the samples in turn.
+/// A node's pods count as silent after this many lost pings, which go to the sampled pods in turn.
 const MAX_LOST_PINGS: usize = 6;
-/// The pod network has failed after this many more, if a second source agrees throughout. After a policy change, that is enough time for
-/// every other node to miss the pods too.
+/// The pod network has failed after this many further lost pings, if a second source agrees throughout. After a NetworkPolicy change, that
+/// is enough time for every other node to miss the pods too.
 const MAX_CONFIRMED_LOSSES: u8 = 9;
 
 /// The other members' evidence about a node's pods.
@@ -16,16 +16,16 @@ const MAX_CONFIRMED_LOSSES: u8 = 9;
 pub(super) enum SecondOpinion {
     #[default]
     None,
-    /// Other nodes reach these pods, or their node misses pods that others reach.
+    /// The path to the pods has failed: other nodes reach them, or their node cannot reach pods that others can.
     PathFailed,
-    /// Their own node misses them. No NetworkPolicy applies to a pod's own node.
+    /// The pods do not reply to their own node. No NetworkPolicy applies to a pod's own node.
     PodsFailed,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Pods {
     samples: Vec<IpAddr>,
-    /// The index of the sample that replied last.
+    /// The index of the sampled pod that replied last.
     responder: usize,
     has_replied: bool,
     /// The pings since the last reply, including the one in flight.
@@ -69,7 +69,7 @@ impl Pods {
         self.samples.get(index).copied()
     }
 
-    /// Counts a ping. `does_icmp_work`: the pods' node answers pings, so no host firewall is dropping all of them.
+    /// Counts a ping sent to a pod. `does_icmp_work`: the pods' node answers pings, so no host firewall is dropping all ICMP.
     pub(super) fn pinged(&mut self, does_icmp_work: bool) {
         if self.is_accused() && does_icmp_work {
             self.confirmed_losses = self.confirmed_losses.saturating_add(1);
@@ -77,7 +77,7 @@ impl Pods {
         self.unanswered += usize::from(!self.samples.is_empty());
     }
 
-    /// Records a ping reply, and returns whether it came from one of the samples.
+    /// Records a ping reply, and returns whether it came from one of the sampled pods.
     pub(super) fn replied(&mut self, from: IpAddr) -> bool {
         let Some(responder) = self.samples.iter().position(|ip| *ip == from) else {
             return false;
@@ -89,7 +89,7 @@ impl Pods {
         true
     }
 
-    /// Forgets earlier replies if the pods are missed, because a filter explains their silence.
+    /// Forgets earlier replies if the pods are silent, on the assumption that a firewall or NetworkPolicy now drops pings.
     pub(super) fn assume_filtered(&mut self) {
         self.has_replied &= !self.is_missed() || self.is_failing();
     }
@@ -106,12 +106,12 @@ impl Pods {
         self.has_replied && !self.samples.is_empty() && !self.is_missed()
     }
 
-    /// Whether a ping is unanswered, but the pods are not missed yet.
+    /// Whether a ping is unanswered, but the pods do not count as silent yet.
     pub(super) fn is_overdue(&self) -> bool {
         self.unanswered > 0 && !self.is_missed()
     }
 
-    /// Whether the pods are missed and a second source agrees.
+    /// Whether the pods are silent, and other evidence rules out a NetworkPolicy as the cause.
     pub(super) fn is_accused(&self) -> bool {
         self.is_missed() && self.opinion != SecondOpinion::None
     }
@@ -120,7 +120,8 @@ impl Pods {
         self.confirmed_losses >= MAX_CONFIRMED_LOSSES
     }
 
-    /// Whether the failure justifies excluding the pods. Pods that never replied may have a policy that admits only some nodes' IPs.
+    /// Whether a pod network failure justifies excluding the pods. Pods that never replied may have a NetworkPolicy that admits only some
+    /// nodes' IPs.
     pub(super) fn is_lost(&self) -> bool {
         self.is_failing() && (self.has_replied || self.opinion == SecondOpinion::PodsFailed)
     }

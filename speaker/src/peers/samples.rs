@@ -7,7 +7,8 @@ use crate::state::State;
 
 const MAX_SAMPLES: usize = 4;
 
-/// Adds a pod to a node's samples. They cover as many namespaces as possible, so that one NetworkPolicy does not hide them all.
+/// Adds a pod to the few that are pinged on its node. They cover as many namespaces as possible, so that one NetworkPolicy does not hide
+/// them all.
 fn offer<'a>(samples: &mut Vec<(IpAddr, &'a str)>, pod: IpAddr, namespace: &'a str) {
     if samples.iter().all(|(other, _)| *other != pod) {
         samples.push((pod, namespace));

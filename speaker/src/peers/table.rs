@@ -1,4 +1,4 @@
-//! The rows of all members, and the evidence that concerns more than one row. Pure: the time and the sender of probes are arguments.
+//! The liveness state of all members, and the evidence that concerns more than one. Pure: the time and the sender of probes are arguments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ const MAX_PROBES_PER_STEP: usize = 32;
 /// Each node's pods are pinged once in this many heartbeats, or in one heartbeat for every two nodes.
 const MIN_HEARTBEATS_PER_ROUND: u32 = 4;
 
-/// Evidence for the table.
+/// Evidence of node and pod liveness.
 #[derive(Debug)]
 pub(crate) enum Input<'a> {
     /// An ICMP echo reply from a node or a pod.
@@ -39,7 +39,7 @@ pub(crate) struct PeerTable {
     timers: Timers,
     rows: BTreeMap<NodeName, Row>,
     judges_endpoints: bool,
-    /// The previous agent's table, for nodes that have no row yet.
+    /// The previous agent's liveness results, for nodes that this agent does not track yet.
     stored: (Verdicts, Peers),
     reports: Reports,
     /// Whether each probed peer returns hand-back's path probes.
@@ -54,7 +54,7 @@ pub(crate) struct PeerTable {
 }
 
 impl PeerTable {
-    /// Starts from the previous agent's table. Without `verdicts`, all endpoints stay Up.
+    /// Starts from the previous agent's liveness results. Without `verdicts`, all endpoints stay Up.
     pub(super) fn new(
         me: NodeName,
         timers: Timers,
@@ -78,7 +78,7 @@ impl PeerTable {
         }
     }
 
-    /// Rows are kept by node name, so a node keeps its state when its IP changes.
+    /// Sets the members to probe. They are tracked by name, so a node keeps its state when its IP changes.
     pub(super) fn set_members(&mut self, members: BTreeMap<NodeName, Member>, now: Duration) {
         self.rows.retain(|name, _| members.contains_key(name));
         self.paths.retain(|name, _| members.contains_key(name));
@@ -149,7 +149,7 @@ impl PeerTable {
         }
     }
 
-    /// Derives the second opinion on each node's pods from all members' reports.
+    /// Uses all members' ping reports to decide, for each node, whether silent pods indicate a real failure.
     fn compare_reports(&mut self, now: Duration) {
         let others = self.reports.values().map(|report| report.pods);
         let pingable = pingable_pods(&Vec::from_iter(others.chain([self.pod_report()])));
@@ -183,7 +183,7 @@ impl PeerTable {
         Some(first.max(self.paused_until))
     }
 
-    /// Sends the probes that are due, and judges all rows. Returns false if there was nothing to do.
+    /// Sends the probes that are due, and updates each node's liveness state. Returns false if there was nothing to do.
     pub(super) fn step(
         &mut self,
         now: Duration,
@@ -213,7 +213,7 @@ impl PeerTable {
         true
     }
 
-    /// Whether the pings need a new ICMP identifier, because this node is about to vouch for pods that another node misses. A
+    /// Whether the pings need a new ICMP identifier, because this node is about to report on pods that another node cannot reach. A
     /// NetworkPolicy passes flows that are older than the policy, so replies on the old flow prove nothing.
     pub(super) fn take_new_flow(&mut self) -> bool {
         std::mem::take(&mut self.needs_new_flow)
@@ -265,7 +265,7 @@ impl PeerTable {
             .collect()
     }
 
-    /// This node's evidence for the other members.
+    /// The results of this node's pings to pods, for the other members.
     pub(crate) fn pod_report(&self) -> PodReport {
         let bits = |test: fn(&Row) -> bool| {
             let rows = self.rows.iter().filter(|(_, row)| test(row));
@@ -286,7 +286,7 @@ impl PeerTable {
         rows.any(|(name, row)| *name != self.me && row.pods().is_reached())
     }
 
-    /// Whether TCP connections survive a move to any peer: every running agent takes part in hand-back, and none blocks its probes.
+    /// Whether TCP connections survive a VIP move to any peer: every running agent takes part in hand-back, and none blocks its probes.
     pub(crate) fn can_hand_back(&self, view: &hand_back::View) -> bool {
         let takes_part = BTreeSet::from_iter(view.neighbours.values().map(|n| &*n.member));
         let mut peers = self
@@ -303,7 +303,7 @@ impl PeerTable {
     }
 }
 
-/// The nodes whose pods any other member misses, as bits.
+/// A bit mask of the nodes whose pods do not reply to some other member.
 fn missed(reports: &Reports) -> u64 {
     reports.values().fold(0, |all, r| all | r.pods.missed)
 }

@@ -33,7 +33,7 @@ use crate::state::State;
 /// The weight of each served Service, which exceeds all advertisement preferences combined.
 const SERVICE_WEIGHT: u32 = 1 << 20;
 
-/// Ranks VIPs one after another. Many share their weights.
+/// Computes the node weights for one VIP after another, and shares equal results between VIPs.
 pub(crate) struct Ranking<'a> {
     state: &'a State,
     topology: &'a Topology,
@@ -41,7 +41,7 @@ pub(crate) struct Ranking<'a> {
     cordons: BTreeMap<NodeName, Cordon>,
     nodes: Vec<(NodeName, Labels)>,
     cache: BTreeMap<Vec<ObjectKey>, Weights>,
-    /// The last weights that were not cached. After a node has lost a LAN, most VIPs have the same.
+    /// The last uncached node weights, kept for reuse: after a node has lost a LAN, most VIPs have the same weights.
     last: Option<Weights>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Ranking<'a> {
         self.weights(address, advertised)
     }
 
-    /// For BGP, the nodes to which this one should leave a VIP; `None` if only a drain tells nodes apart.
+    /// For BGP, the nodes that rank above this node for a VIP; `None` if only a drain tells nodes apart.
     pub(crate) fn better_nodes(
         &mut self,
         address: IpAddr,
@@ -174,7 +174,7 @@ impl<'a> Ranking<'a> {
     }
 }
 
-/// Whether a Service has no sessions but TCP connections, which hand-back keeps. DNS over UDP has no sessions.
+/// Whether a Service's sessions survive a VIP move: it has no affinity, and only TCP (which hand-back keeps) or DNS over UDP.
 fn survives_move(service: &Service) -> bool {
     let is_safe = |port: &ServicePort| {
         matches!(

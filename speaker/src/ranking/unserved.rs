@@ -14,14 +14,14 @@ use crate::ownership::message::NodeName;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unserved {
-    /// For each bucket and member, when the difference takes effect. `None`: already in effect.
+    /// For each VIP hash bucket, when each member that cannot reach the endpoints is demoted. `None`: already demoted.
     differences: BTreeMap<usize, BTreeMap<NodeName, Option<Duration>>>,
     deadline: Option<Duration>,
 }
 
 impl Unserved {
-    /// Records each live member's unserved VIP buckets. `are_all`: no other members may be serving. Returns whether a rank has
-    /// changed.
+    /// Records the VIP hash buckets whose endpoints each live member cannot reach. `are_all`: no other members may be serving. Returns
+    /// whether a rank has changed.
     pub(crate) fn set(
         &mut self,
         members: &[(&NodeName, Buckets)],
@@ -50,7 +50,7 @@ impl Unserved {
             .any(Option::is_none)
     }
 
-    /// Applies the differences whose delay has elapsed. Returns whether a rank has changed.
+    /// Demotes the members that have been unable to reach endpoints for the full delay. Returns whether a rank has changed.
     pub(crate) fn tick(&mut self, now: Duration) -> bool {
         if self.deadline.is_none_or(|at| at > now) {
             return false;

@@ -1,4 +1,4 @@
-//! Tells BGP what this node may announce. All that follows from one change goes out in one step, so that no route is withdrawn for a moment.
+//! Sends BGP the VIPs that this node may announce. All effects of one change are sent together, so that no route is withdrawn for a moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,7 +21,7 @@ use crate::ranking::{Ranking, Unserved};
 use crate::serving::{self, LocalNode};
 use crate::state::State;
 
-/// Sets the candidate's share to 0 if this node is drained or other nodes serve the VIP better, and lists only the better nodes.
+/// Sets this node's BGP traffic share to 0 if this node is drained or other nodes serve the VIP better, and lists only the better nodes.
 fn rank(candidate: &mut Candidate, address: IpAddr, ranking: &mut Ranking<'_>, is_drained: bool) {
     let mut better = ranking.better_nodes(address, is_drained);
     if let (Some(better), Some(able)) = (&mut better, &candidate.nodes) {
@@ -186,7 +186,7 @@ impl BgpFeed {
                 .insert(None, Some(Input::Node(Box::new(node.clone()))));
         }
         to.send(std::mem::take(&mut self.pending));
-        // Without our own proxy, only a settled machine shows that the members have agreed on the VIPs.
+        // Without ferrolb's proxy, only completed ownership synchronisation shows that the members have agreed on the VIPs.
         if !is_pending && (local.programmed.is_some() || !local.listed || machine.is_settled()) {
             self.is_complete = true;
             to.complete();

@@ -31,7 +31,7 @@ pub struct SpeakerConfig {
     pub node: String,
     /// UDP port of all members.
     pub port: u16,
-    /// The cluster's key at the start.
+    /// The initial shared key that protects messages between members.
     pub key: Key,
     /// Timers of the ownership protocol. All nodes need the same.
     pub timers: Timers,
@@ -50,7 +50,7 @@ pub struct SpeakerConfig {
     /// Announce even if this Node has the label that excludes it from load balancers. Members may differ: each tells the others
     /// what it may announce.
     pub ignore_exclusion: bool,
-    /// Leave announced VIPs to the kernel while the agent restarts. Do not set this if another proxy manages the kernel's VIPs.
+    /// Keep announced VIPs on the interfaces while the agent restarts. Do not set this if another proxy manages the kernel's VIPs.
     pub leave_addresses: bool,
     /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
@@ -121,7 +121,7 @@ pub enum Stop {
 /// The channels that connect the speaker to the rest of the node.
 #[derive(Debug)]
 pub struct SpeakerWiring {
-    /// Changes of the objects, including Services with their assigned addresses. The first batch is complete.
+    /// Changes to Kubernetes objects, including Services with their assigned IPs. The first batch is complete.
     pub batches: mpsc::Receiver<Batch>,
     /// The members, including this node, each with its listening address if that is known.
     pub members: watch::Receiver<BTreeMap<String, Option<IpAddr>>>,
@@ -129,8 +129,7 @@ pub struct SpeakerWiring {
     pub key: watch::Receiver<Key>,
     /// Drain and rebalance requests for this node.
     pub orders: watch::Receiver<Orders>,
-    /// The addresses that this node's proxy has programmed; complete after its first pass. `None`: our proxy does not run on this
-    /// node.
+    /// The VIPs that this node's proxy has programmed; complete after its first sync. `None`: our proxy does not run on this node.
     pub programmed: Option<delta::Receiver<IpAddr, ()>>,
     /// The VIP of each finished [`Check`], whatever its result.
     pub checked: mpsc::Receiver<IpAddr>,
@@ -147,7 +146,7 @@ pub struct SpeakerWiring {
     pub stop: watch::Receiver<Option<Stop>>,
     /// Becomes true once `addresses` includes every VIP that this node took after its start.
     pub has_started: watch::Sender<bool>,
-    /// The flows that the proxy still serves in other nodes' buckets, once known.
+    /// The direct-forwarding flows that this node still serves in other nodes' hash buckets. `None`: not known yet.
     pub kept: watch::Receiver<Option<KeptFlows>>,
     /// Alongside another proxy: requests to check that it serves new endpoints. The results arrive on `checked`.
     pub checks: Option<mpsc::Sender<Check>>,
@@ -161,13 +160,13 @@ pub struct SpeakerWiring {
     pub other_sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
     /// The state of the control-plane VIP. `None`: the speaker announces Services.
     pub loopback: Option<watch::Sender<LoopbackVip>>,
-    /// The channels to hand-back. `None`: hand-back is off.
+    /// The channels for hand-back, which forwards existing TCP connections to a VIP's previous owner. `None`: hand-back is off.
     pub hand_back: Option<SpeakerEnds>,
     /// Spreads VIPs to nodes that start late. `None`: VIPs are spread only on request.
     pub spreader: Option<Spreader>,
-    /// The channels of the peer table.
+    /// The channels that publish each peer's liveness state and receive path probe results.
     pub peers: PeerSource,
-    /// The stored part of the peer table, starting with the previous agent's. `None`: all endpoints count as Up.
+    /// The reachability results that persist across restarts, starting with the previous agent's. `None`: all endpoints count as Up.
     pub verdicts: Option<watch::Sender<Verdicts>>,
 }
 

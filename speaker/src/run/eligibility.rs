@@ -1,7 +1,7 @@
-//! Decides when this node's eligibility is passed to ownership.
+//! Decides when this node's list of announceable VIPs is passed to the ownership protocol.
 //!
-//! Eligibility is withheld until the proxy's first pass is complete and every VIP has been probed. Otherwise a restarted node would
-//! appear ineligible for the VIPs that it announced.
+//! Eligibility is withheld until the proxy's first sync is complete and every VIP has been probed. Otherwise a restarted node would appear
+//! ineligible for the VIPs that it announced.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,16 +21,16 @@ const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 struct Programmed {
     addresses: BTreeSet<IpAddr>,
-    /// The proxy's first pass is complete.
+    /// The proxy has finished its first sync of the kernel's rules.
     complete: bool,
 }
 
-/// Holds eligibility back until it is complete, and passes only its changes afterwards.
+/// Withholds the list of VIPs that this node may announce until it is complete, and passes on only changes afterwards.
 #[derive(Debug, Default)]
 pub(super) struct EligibilityGate {
     /// `None` if ferrolb's proxy does not run on this node.
     programmed: Option<Programmed>,
-    /// When the gate opens although probes are under way.
+    /// When eligibility is reported even if IP conflict probes are still running.
     deadline: Option<Duration>,
     open: bool,
 }
@@ -52,12 +52,12 @@ impl EligibilityGate {
         }
     }
 
-    /// Whether the first pass of a proxy of ours is under way.
+    /// Whether ferrolb's proxy runs on this node and has not finished its first sync.
     pub(super) fn is_proxy_starting(&self) -> bool {
         self.programmed.as_ref().is_some_and(|p| !p.complete)
     }
 
-    /// Whether this node accepts steered packets.
+    /// Whether this node accepts packets sent by direct forwarding.
     pub(super) fn steering(&self, can_steer: bool) -> Steering {
         if !can_steer {
             Steering::Unsupported
@@ -68,7 +68,7 @@ impl EligibilityGate {
         }
     }
 
-    /// The programmed VIPs; none before the proxy's first pass is over. `None`: there is no proxy of ours.
+    /// The VIPs that the proxy has programmed; empty until its first sync ends. `None`: ferrolb's proxy does not run on this node.
     pub(super) fn programmed(&self) -> Option<&BTreeSet<IpAddr>> {
         static NONE: BTreeSet<IpAddr> = BTreeSet::new();
         self.programmed

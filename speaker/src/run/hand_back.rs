@@ -1,4 +1,4 @@
-//! Tells hand-back who owns each address and who the neighbours are, and lets a starting node wait for its rules.
+//! Sends VIP owners and neighbouring members to hand-back, and makes a starting node wait for the hand-back rules.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::state::State;
 #[derive(Debug)]
 pub(super) struct HandBackFeed {
     ends: SpeakerEnds,
-    /// How long a settled node waits at most for the rules.
+    /// The longest wait for the hand-back rules after this node has learnt the VIP owners.
     max_wait: Duration,
     settled_at: Option<Duration>,
     is_awaited: bool,
@@ -32,14 +32,14 @@ impl HandBackFeed {
         *self.ends.report.borrow()
     }
 
-    /// One event for each member whose kernel no longer serves.
+    /// A `RulesFlushed` event for each member whose forwarding rules were flushed.
     pub(super) fn flushes(&self) -> Vec<Event> {
         let members = self.ends.flushed.borrow();
         let names = members.iter().map(|member| member.as_ref().into());
         names.map(Event::RulesFlushed).collect()
     }
 
-    /// These addresses may have come, gone or moved.
+    /// Sends hand-back the current owner of each of these VIPs, which may have been added, removed or moved.
     pub(super) fn send_owners(
         &self,
         addresses: impl Iterator<Item = IpAddr>,
@@ -57,12 +57,12 @@ impl HandBackFeed {
         }
     }
 
-    /// Whether this node must not become eligible yet: it could get an address at once, and would reset its connections.
+    /// Whether eligibility must wait for the hand-back rules: this node could get a VIP at once, and would reset its connections.
     pub(super) fn is_awaited(&self) -> bool {
         self.is_awaited
     }
 
-    /// Returns true once, when that wait ends.
+    /// Returns true once, when the startup wait for the hand-back rules ends.
     pub(super) fn ends_wait(&mut self, machine: &Machine, now: Duration) -> bool {
         if !self.is_awaited {
             return false;

@@ -18,7 +18,7 @@ pub(super) const MAX_NEW_ADDRESSES_PER_STEP: usize = 1024;
 pub(super) struct Applied {
     /// The VIPs that the changes added and removed.
     pub moved: Moved,
-    /// The changes were the initial list.
+    /// The changes were the initial list of Kubernetes objects.
     pub first: bool,
     /// At least one change was applied.
     pub any: bool,
@@ -30,7 +30,7 @@ pub(super) struct Intake {
     changes: VecDeque<Change>,
     /// New VIPs that ownership has not been given yet.
     addresses: BTreeSet<IpAddr>,
-    /// The initial list has been applied.
+    /// The initial list of Kubernetes objects has been applied.
     began: bool,
 }
 
@@ -44,7 +44,7 @@ impl Intake {
         !self.changes.is_empty() || !self.addresses.is_empty()
     }
 
-    /// Applies the next part of the changes. `None`: more are waiting.
+    /// Applies the next chunk of object changes. Returns `None` while more are pending.
     pub(super) fn apply(&mut self, state: &mut State, dirty: &mut Dirty) -> Option<Applied> {
         let count = self.changes.len().min(MAX_CHANGES_PER_STEP);
         for change in self.changes.drain(..count) {

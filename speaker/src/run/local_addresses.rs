@@ -26,7 +26,7 @@ const MAX_LISTED_PROBLEMS: usize = 8;
 /// How long a control-plane VIP stays reserved after it has left this machine. Its next holder reports it by then.
 const CONTROL_PLANE_TTL: Duration = Duration::from_secs(600);
 
-/// Where this node has an address.
+/// The interface and prefix length of one of this node's IPs.
 #[derive(Debug)]
 struct Assignment {
     interface: String,
@@ -38,19 +38,19 @@ struct Assignment {
 /// The addresses of this machine and its networks.
 #[derive(Debug, Default)]
 pub(super) struct LocalAddresses {
-    /// Lasting addresses of this node's interfaces, except those on a proxy's dummy.
+    /// The IPs on this node's interfaces, except leftover VIPs and the IPs on a proxy's dummy interface.
     assigned: BTreeMap<IpAddr, Assignment>,
     /// Addresses that this node had before a Service got them.
     older_than_service: BTreeSet<IpAddr>,
-    /// Addresses of Services on interfaces, as logged.
+    /// The Service IPs found on local interfaces that have already been logged.
     logged: BTreeSet<IpAddr>,
-    /// The addresses of `ferrolb control-plane`, and when this machine last had each.
+    /// The VIPs of `ferrolb control-plane`, and when this machine last had each.
     control_planes: BTreeMap<IpAddr, Duration>,
     reserved: Arc<Reserved>,
 }
 
 impl LocalAddresses {
-    /// Reads from the interfaces and routes what belongs to this machine, its subnets and its gateways.
+    /// Reads this machine's IPs, subnets and gateways from its interfaces and routes.
     pub(super) fn read(
         &mut self,
         links: &HostSnapshot,
@@ -101,8 +101,7 @@ impl LocalAddresses {
         older.retain(|a| !moved.removed.contains(a));
     }
 
-    /// Renews the list of addresses that no Service may have, and returns whether it changed. An address that a Service had before
-    /// this node is not on it.
+    /// Recomputes the IPs that no Service may use, and returns true on a change. Excludes a local IP that a Service had first.
     pub(super) fn reserve(&mut self, state: &State) -> bool {
         let is_own = |a: &&IpAddr| self.older_than_service.contains(*a) || !state.is_vip(**a);
         let own = self.assigned.keys().filter(is_own);
@@ -116,7 +115,7 @@ impl LocalAddresses {
         if reserved.len() > MAX_RESERVED_ADDRESSES {
             let outside = reserved.iter().filter(|(a, _)| state.pool(**a).is_none());
             let is_used = |owner: &Owner| !matches!(owner, Owner::Network(_) | Owner::Broadcast(_));
-            // Drop subnet ends first and gateways last.
+            // Drop network and broadcast addresses first and gateways last.
             let outside: BTreeSet<_> = outside
                 .map(|(a, owner)| (is_used(owner), *owner == Owner::Gateway, *a))
                 .collect();

@@ -1,9 +1,9 @@
 //! The speaker's loop.
 //!
-//! Everything that happens becomes an event for the machine. The loop empties the receive queue before a tick lets the machine
-//! decide. For every question on the LAN it asks [`may_answer`](crate::ownership::Machine::may_answer) with the clock of that moment
-//! (`CLOCK_BOOTTIME`, which also runs while the host is suspended). So a process that was stopped answers nothing when it wakes.
-//! Input that anybody can send (frames, datagrams) is taken in bursts, and every other event gets its turn between two bursts.
+//! Everything that happens becomes an event for the ownership state machine. The loop empties the receive queue before a tick lets the
+//! machine decide. For every ARP or NDP request it asks [`may_answer`](crate::ownership::Machine::may_answer) with the clock of that moment
+//! (`CLOCK_BOOTTIME`, which also runs while the host is suspended). So a process that was stopped answers nothing when it wakes. Input that
+//! anybody can send (frames, datagrams) is taken in bursts, and every other event gets its turn between two bursts.
 
 use std::io;
 use std::net::IpAddr;
@@ -24,10 +24,10 @@ use crate::peers::Input;
 /// The most events taken from one queue before the others get their turn.
 const MAX_BURST_EVENTS: usize = 1024;
 
-/// Runs until it is asked to stop, or until the source of batches ends. Announcing needs CAP_NET_RAW. Without it the snapshot
-/// says so, and the node takes part as one that can't announce.
+/// Runs the speaker until it is asked to stop, or until the source of object batches ends. Announcing needs CAP_NET_RAW. Without it, the
+/// snapshot reports a problem and the node takes part without announcing.
 pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Result<(), RunError> {
-    // Beside another proxy, the kernel may answer for that one's addresses, which must be noticed.
+    // Alongside another proxy, monitor its Service IPs too, to detect whether the kernel answers ARP for them.
     let addresses = match wiring.programmed {
         Some(_) => Addresses::OF_NODE,
         None => Addresses::All,
@@ -36,7 +36,7 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
         .await
         .map_err(RunError::Links)?;
     let (frame_sender, mut frames) = mpsc::channel(MAX_BURST_EVENTS);
-    // Nothing is known, claimed or announced before the first complete list.
+    // Nothing is known, claimed or announced before the first complete list of Kubernetes objects.
     let first = tokio::select! {
         batch = wiring.batches.recv() => batch,
         _ = stopped(&mut wiring.stop) => None,
@@ -64,7 +64,8 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
             housekeeping = now + HOUSEKEEPING_INTERVAL;
             node.housekeep();
         }
-        // An answer on the LAN may refute what would be decided. Datagrams come last: after a pause, the machine counts on that.
+        // Read LAN frames before deciding, because a reply may show that a member is alive. Read member datagrams last: the state machine
+        // relies on that order after a pause.
         for _ in 0..MAX_BURST_EVENTS {
             let Ok(event) = frames.try_recv() else { break };
             node.frame(event);
@@ -77,7 +78,7 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
             }
         }
         node.receive(MAX_BURST_EVENTS, |from, payload| {
-            // A full queue loses the payload, like the network may: the agreement repeats it.
+            // A full queue loses the payload, like the network may: the sender retransmits it.
             let _ = wiring.opaque_in.try_send((from, payload));
         });
         if let Some(spreader) = &mut wiring.spreader {
@@ -97,7 +98,7 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
         wake = reporter.due(&node).map_or(wake, |at| wake.min(at));
         node.late(woke);
         let now = clock::now();
-        // In random order: a flood on one socket must not block the others.
+        // Poll in random order: a flood on one socket must not block the others.
         tokio::select! {
             why = stopped(&mut wiring.stop), if handover_deadline.is_none() => {
                 handover_deadline = node.hand_over(why, now);

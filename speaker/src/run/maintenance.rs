@@ -14,7 +14,7 @@ use crate::problem::Problem;
 #[derive(Debug, Default)]
 pub(super) struct Maintenance {
     orders: Orders,
-    /// This node is about to stop, and first gives up what it announces.
+    /// This node is about to stop, and first hands its VIPs to other nodes.
     handing_over: bool,
 }
 
@@ -24,7 +24,7 @@ pub(super) fn is_cordoned(node: &Node) -> bool {
 }
 
 impl Maintenance {
-    /// Takes new orders. Returns whether that changes [`Maintenance::problem`].
+    /// Stores new drain and rebalance requests. Returns true if [`Maintenance::problem`] changed.
     pub(super) fn set_orders(&mut self, orders: Orders) -> bool {
         let has_changed = self.orders.unserved != orders.unserved;
         self.orders = orders;
@@ -38,7 +38,7 @@ impl Maintenance {
         })
     }
 
-    /// The event that begins or ends a drain, if the machine needs one.
+    /// The event that begins or ends a drain, if the requested state differs from the state machine's.
     pub(super) fn drain(&self, node: Option<&Node>, machine: &Machine) -> Option<Event> {
         let asked = self.orders.drained || self.orders.unserved;
         let draining = asked || node.is_some_and(Node::is_drained);
@@ -71,8 +71,8 @@ impl Maintenance {
         Some(Event::Balance(asked))
     }
 
-    /// The event that gives up what this node announces, so that others take it over while this node still answers. `None` if the
-    /// kernel answers in its place until it is back (`lingers`), or if no other member lives.
+    /// The event that hands this node's VIPs to other nodes before the agent stops. `None` if the kernel answers for the VIPs until the
+    /// agent is back (`lingers`), or if no other member is alive.
     pub(super) fn hand_over(
         &mut self,
         why: Stop,

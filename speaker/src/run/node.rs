@@ -1,5 +1,5 @@
-//! Joins the parts of the speaker. Every event for the machine goes through [`Node::step`], which hands the resulting update to layer 2,
-//! and layer 2's evidence back.
+//! Joins the parts of the speaker. Every event for the ownership state machine goes through [`Node::step`], which hands the resulting
+//! update to layer 2, and layer 2's evidence back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -41,13 +41,13 @@ use crate::snapshot::{Address, Snapshot};
 use crate::stale::{Dirty, Stale};
 use crate::state::State;
 
-/// A heartbeat must not wait until ten thousand addresses are decided.
+/// The maximum number of VIPs evaluated in one loop step, so that thousands of VIPs do not delay a heartbeat.
 const MAX_DECISIONS_PER_STEP: usize = 256;
 /// The time between two hellos on an interface, in heartbeats.
 const HELLO_INTERVAL_HEARTBEATS: u32 = 10;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Everything that the loop owns.
+/// All state of the speaker's main loop.
 #[derive(Debug)]
 pub(super) struct Node {
     config: SpeakerConfig,
@@ -154,7 +154,7 @@ impl Node {
         self.reports.set_routers(routers);
     }
 
-    /// Passes evidence to the peer table.
+    /// Passes evidence of node or pod liveness to the prober.
     pub(super) fn record(&mut self, input: Input<'_>) {
         if let Some(prober) = &mut self.prober {
             prober.record(input, clock::now());
@@ -170,7 +170,7 @@ impl Node {
         }
     }
 
-    /// Advances the peer table, and passes the result to the ranking.
+    /// Updates the liveness of other nodes and their pods, and passes the result to the node ranking.
     fn renew_peers(&mut self) {
         let (now, mut is_news) = (clock::now(), false);
         if let Some(reports) = self.layer2.take_member_reports() {
@@ -201,12 +201,12 @@ impl Node {
         }
     }
 
-    /// Acts for the owners that cannot follow a change of endpoints, or cannot say that they have.
+    /// Handles endpoint changes for VIPs whose owner cannot react, because its agent is away or unreachable.
     fn follow_endpoints(&mut self) {
         let changed = self.reports.take_changed(&mut self.state);
         let outdated = &changed | &self.reports.take_outdated(&self.state);
         self.submit((!outdated.is_empty()).then_some(Event::EndpointsChanged(outdated)));
-        // Beyond a split, another owner may have lost its last endpoint, while the router still has its MAC address.
+        // Announce again: across a partition, another owner may have lost its last endpoint while the router still has its MAC address.
         let mut members = self.ownership.view().members().all().keys();
         if !changed.is_empty() && members.any(|member| !self.ownership.machine().is_live(member)) {
             for address in changed {
@@ -265,7 +265,7 @@ impl Node {
         }
     }
 
-    /// Passes an event to the machine, and the result to the announcers.
+    /// Passes an event to the ownership state machine, and the result to the announcers.
     pub(super) fn step(&mut self, event: Event) {
         let update = self.ownership.step(event);
         self.follow(update);
@@ -298,7 +298,7 @@ impl Node {
         call(&mut self.layer2, &mut context)
     }
 
-    /// Recomputes what changed, lets the machine decide if that is due, and sends what is due on the LAN.
+    /// Recomputes stale state, ticks the ownership state machine if due, and sends the pending LAN frames.
     pub(super) fn decide(&mut self) {
         for (member, payload) in self.with_layer2(Layer2::discover) {
             self.ownership.send_link_states(&member, payload);
@@ -493,7 +493,7 @@ impl Node {
         }
     }
 
-    /// Gives the ranks for these addresses to BGP and to the machine.
+    /// Ranks the nodes for these VIPs, and passes the result to BGP and the ownership state machine.
     fn rank(&mut self, addresses: &BTreeSet<IpAddr>) {
         let members = self.ownership.view().members();
         let mut ranking = Ranking::new(
@@ -504,7 +504,7 @@ impl Node {
         )
         .with_cordons(self.reports.cordons().clone());
         self.bgp.mark_stale();
-        // The end of the proxy's first pass makes every address stale again.
+        // Skip BGP during the proxy's first sync: every VIP is re-evaluated when that sync ends.
         if !self.gate.is_proxy_starting() {
             let local = local_node(&self.config, &self.gate);
             let unserved = self.reports.long_unserved();
@@ -596,7 +596,7 @@ impl Node {
         self.submit(self.maintenance.balance(node, machine));
     }
 
-    /// Offers addresses to members that have started late, if that is due.
+    /// Offers VIPs to members that have started late, if that is due.
     pub(super) fn spread(&mut self, spreader: &mut Spreader) {
         let machine = self.ownership.machine();
         self.submit(spreader.tick(machine, &self.state, &self.config.timers, clock::now()));
@@ -649,7 +649,7 @@ impl Node {
             .read(links, exclude, &mut self.state, &mut self.stale);
     }
 
-    /// Ownership, to wait for its sockets.
+    /// The ownership protocol driver, so that the main loop can wait on its sockets.
     pub(super) fn ownership(&self) -> &Ownership {
         &self.ownership
     }
@@ -670,7 +670,7 @@ impl Node {
                         self.record(Input::Pong(from));
                     }
                     self.step(event);
-                    // A node that cannot send is unsettled, but still receives.
+                    // Count contact only while synchronised: a node that cannot send still receives, but stays unsynchronised.
                     if self.ownership.machine().is_settled() {
                         self.record(Input::Contact(clock::now()));
                     }
@@ -687,14 +687,14 @@ impl Node {
 
     /// Sends a payload to another member.
     pub(super) fn send_payload(&mut self, to: &NodeName, payload: Vec<u8>) {
-        // The payload of a control plane is its report, which is the same for all members.
+        // For a control-plane VIP, the payload is the same report for all members, so hellos carry it too.
         if self.loopback.is_some() {
             self.layer2.set_payload(&payload, self.ownership.view());
         }
         self.ownership.send_payload(to, payload);
     }
 
-    /// Begins to hand the announced addresses over before a stop. Returns until when to wait for that, if at all.
+    /// Starts handing this node's VIPs over before a stop. Returns the handover deadline, or `None` if there is no handover.
     pub(super) fn hand_over(&mut self, why: Stop, now: Duration) -> Option<Duration> {
         if !self.announces_any() {
             return None;
@@ -710,14 +710,14 @@ impl Node {
         self.layer2.responder().announced() > 0
     }
 
-    /// Leaves the addresses to the kernel, then says goodbye. In this order no node learns of the stop before the kernel answers.
+    /// Leaves the VIPs on the interfaces, then notifies the members. In this order no node learns of the stop before the kernel answers.
     pub(super) async fn stop(&mut self) {
         self.layer2.stop(self.ownership.view(), &self.state).await;
         self.hold_for(self.config.timers.hold, true);
         self.step(Event::Stop);
     }
 
-    /// Records how long the loop kept others waiting until now: since it should have woken, or since its step began.
+    /// Records the main loop's worst latency. `since` is when the loop should have woken, or when its step began.
     pub(super) fn late(&mut self, since: Duration) {
         self.latest = self.latest.max(clock::now().saturating_sub(since));
     }
@@ -732,7 +732,7 @@ impl Node {
         &self.stale
     }
 
-    /// Begins a report: logs which members came and went, and returns the addresses that a status may show differently now.
+    /// Begins a status report: logs which members came and went, and returns the VIPs whose status may have changed.
     pub(super) fn begin_report(&mut self) -> BTreeSet<IpAddr> {
         self.ownership.log_members();
         std::mem::take(&mut self.stale.addresses)
@@ -768,7 +768,7 @@ impl Node {
         }
     }
 
-    /// The state of these addresses.
+    /// The current status of each of these VIPs, or `None` for a VIP that no Service has.
     pub(super) fn addresses(&self, addresses: BTreeSet<IpAddr>) -> Delta<IpAddr, Arc<Address>> {
         let (ownership, layer2, state) = (&self.ownership, &self.layer2, &self.state);
         let current = |address: IpAddr| {

@@ -11,7 +11,7 @@ use crate::problem::Problem;
 #[derive(Debug, Default)]
 pub(super) struct ProblemLog {
     sockets: Vec<Problem>,
-    /// The kinds of problems between members.
+    /// The kinds of member connectivity problems seen in the last check.
     connections: BTreeSet<&'static str>,
     limit: RateLimit<&'static str>,
 }

@@ -14,19 +14,19 @@ const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of VIPs that are reported in one step of the loop.
 const MAX_ADDRESSES_PER_STEP: usize = 512;
 
-/// Publishes the VIPs before the snapshot, so that a reader who sees this node settle already knows each VIP's announcer.
+/// Publishes the VIP statuses before the snapshot, so that a reader who sees this node finish joining already knows each VIP's announcer.
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
     began: Duration,
     /// The VIPs still to be sent in the current report.
     addresses: BTreeSet<IpAddr>,
     snapshot: Option<Snapshot>,
-    /// This node had taken up its VIPs when a report began.
+    /// This node was already announcing its initial VIPs when a status report began.
     has_started: bool,
 }
 
 impl Reporter {
-    /// When there is something to report.
+    /// When the next status report is due. `None` if there is nothing to report yet.
     pub(super) fn due(&self, node: &Node) -> Option<Duration> {
         if node.is_taking_in() {
             return None;

@@ -1,4 +1,4 @@
-//! Makes this node's [`MemberReport`] from what it reaches, and compares it with those of the others for the ranking.
+//! Makes this node's [`MemberReport`] from the endpoints that it reaches, and compares it with other members' reports to rank the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -30,9 +30,9 @@ pub(super) struct MemberReports {
     was_ready: bool,
     /// The VIPs whose endpoints this node does not reach.
     addresses: BTreeSet<IpAddr>,
-    /// The differences that move a VIP on layer 2, where a move can be undone.
+    /// The members demoted on layer 2 for not reaching a VIP's endpoints. The delay is short, because a move can be undone.
     unserved: Unserved,
-    /// The differences that have lasted long enough to withdraw a BGP route, which rehashes the router's connections.
+    /// The failures to reach endpoints that have lasted long enough to withdraw a BGP route, which rehashes the router's connections.
     long_unserved: Unserved,
     cordons: BTreeMap<NodeName, Cordon>,
     is_stale: bool,
@@ -62,8 +62,8 @@ impl MemberReports {
         &self.cordons
     }
 
-    /// Whether this node misses endpoints, and it is not yet clear whether others do better. A restarted agent waits for that, so
-    /// that it does not briefly announce routes that it had left to others.
+    /// Whether this node cannot reach some endpoints, and it is not yet clear whether others do better. A restarted agent waits for the
+    /// comparison, so that it does not briefly announce routes that it had left to others.
     pub(super) fn may_yield_soon(&self) -> bool {
         !self.addresses.is_empty() && self.long_unserved.deadline().is_some()
     }
@@ -81,7 +81,7 @@ impl MemberReports {
         self.is_stale = true;
     }
 
-    /// Reads the peer table. Returns whether all VIPs must be decided again.
+    /// Records which nodes' pods this node cannot reach. Returns true if all VIPs must be re-evaluated.
     pub(super) fn set_peers(&mut self, peers: &PeerTable) -> bool {
         self.own.pods = peers.pod_report();
         let unreached = peers.unreached();
@@ -95,7 +95,7 @@ impl MemberReports {
         is_news
     }
 
-    /// Reads this node's own conditions. Returns whether all VIPs must be decided again.
+    /// Records this node's cordon, readiness and carrier. Returns true if all VIPs must be re-evaluated.
     pub(super) fn set_conditions(
         &mut self,
         state: &State,
@@ -133,7 +133,7 @@ impl MemberReports {
         changed
     }
 
-    /// The VIPs with an endpoint on a node that was left out since the last call.
+    /// The VIPs with an endpoint on a node that was excluded as unreachable since the last call.
     pub(super) fn take_outdated(&mut self, state: &State) -> BTreeSet<IpAddr> {
         let nodes = std::mem::take(&mut self.newly_left_out);
         if nodes.is_empty() {
@@ -169,8 +169,8 @@ impl MemberReports {
         }
     }
 
-    /// Compares the members' reports, and returns whether a rank has changed. `is_bgp_starting`: this agent has announced no route
-    /// yet.
+    /// Compares the members' endpoint reachability and cordons, and returns whether any node's rank has changed. `is_bgp_starting`: this
+    /// agent has announced no route yet.
     pub(super) fn compare(
         &mut self,
         machine: &Machine,

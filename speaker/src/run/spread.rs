@@ -15,7 +15,7 @@ use crate::state::State;
 #[doc(hidden)]
 pub type FlowCheck = (BTreeSet<IpAddr>, oneshot::Sender<Vec<IpAddr>>);
 
-/// Spreads VIPs after a power cut. Internal.
+/// Moves idle VIPs to nodes that start late, as after a power cut. Internal.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Spreader {
@@ -54,7 +54,7 @@ impl Spreader {
             return None;
         }
         if let Some(idle) = answer.filter(|idle| !idle.is_empty()) {
-            // One tick may not move them all.
+            // Check again soon, because one tick may not move all idle VIPs.
             self.next_check = now;
             return Some(Event::Idle(idle));
         }

@@ -1,8 +1,8 @@
-//! The addresses in `spec.externalIPs` that take part in the election. Pure.
+//! The addresses in `spec.externalIPs` for which an announcing node is elected. Pure.
 //!
-//! kube-proxy in ipvs mode without `strictARP` lets every node answer ARP for them, and users rely on that. Here one node answers.
-//! Whether an address may be served at all is the proxy's decision, and a node announces only what its proxy has programmed. But the
-//! proxy also programs the addresses that Services were given, so those are left out here: naming one must change nothing about it.
+//! kube-proxy in ipvs mode without `strictARP` lets every node answer ARP for them, and users rely on that. Here one node answers. Whether
+//! an address may be served at all is the proxy's decision, and a node announces only what its proxy has programmed. But the proxy also
+//! programs the IPs assigned to Services, so those are excluded here: listing one as an externalIP must change nothing about it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ pub(super) struct ExternalIps {
     is_arp_strict: bool,
     services: BTreeMap<ObjectKey, Arc<Service>>,
     ownership: Ownership,
-    /// The externalIPs that take part in the election.
+    /// The externalIPs for which an announcing node is elected.
     current: BTreeSet<IpAddr>,
     /// The subnets of the interfaces that lead to a LAN.
     subnets: BTreeSet<IpNet>,
@@ -31,7 +31,7 @@ pub(super) struct ExternalIps {
     everywhere: L2Advertisement,
 }
 
-/// An IP that has joined (true) or left (false) the election.
+/// An IP that has started (true) or stopped (false) needing an announcing node.
 pub(super) type Transition = (IpAddr, bool);
 
 impl ExternalIps {
@@ -43,7 +43,7 @@ impl ExternalIps {
         }
     }
 
-    /// Applies a new, changed or deleted Service.
+    /// Applies a new, changed or deleted Service. Returns the externalIPs that started or stopped needing an announcer.
     pub(super) fn set_service(
         &mut self,
         key: &ObjectKey,
@@ -89,7 +89,7 @@ impl ExternalIps {
         addresses.filter_map(transition).collect()
     }
 
-    /// Sets the subnets of the interfaces that lead to a LAN. Returns whether that concerns any address.
+    /// Sets the subnets of the interfaces that lead to a LAN. Returns true if they changed and any externalIP needs an announcer.
     pub(super) fn set_subnets(&mut self, subnets: BTreeSet<IpNet>) -> bool {
         let has_changed = self.subnets != subnets;
         self.subnets = subnets;
@@ -104,14 +104,14 @@ impl ExternalIps {
         self.current.iter().copied()
     }
 
-    /// The Service's externalIPs that take part in the election.
+    /// The Service's externalIPs for which an announcing node is elected.
     pub(super) fn of(&self, key: &ObjectKey) -> impl Iterator<Item = IpAddr> {
         let service = self.services.get(key).into_iter();
         let named = service.flat_map(|service| service.announceable_external_ips());
         named.filter(|address| self.contains(*address))
     }
 
-    /// The Services that have an address, by key.
+    /// The Services that list this externalIP, by key.
     pub(super) fn services(&self, address: IpAddr) -> impl Iterator<Item = &Service> {
         let users = self.contains(address).then(|| self.users(address));
         users.into_iter().flatten()

@@ -25,7 +25,7 @@ pub(super) struct Pools {
     advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
 }
 
-/// A pool, with the advertisements from the same kind of configuration.
+/// A pool, with the advertisements from the same source: CRDs or the legacy ConfigMap.
 #[derive(Debug)]
 pub(crate) struct PoolInForce<'a> {
     pub(crate) pool: &'a Arc<IpAddressPool>,
@@ -75,7 +75,7 @@ impl Pools {
     }
 }
 
-/// The pools from before a change, for each address that the change left without one.
+/// The pools from before a change, for each VIP that the change left outside all pools.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PreviousPools {
     /// The pools when [`PreviousPools::update`] last ran.

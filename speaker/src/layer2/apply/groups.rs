@@ -11,18 +11,18 @@ use crate::layer2::frame::ndp::solicited_node;
 /// A multicast group and an interface index.
 type Group = (Ipv6Addr, u32);
 
-/// The joined groups. Addresses with the same last 24 bits share one.
+/// The joined solicited-node multicast groups. IPv6 VIPs with the same last 24 bits share a group.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     joined: BTreeMap<Group, Joined>,
-    /// The kernel limits how many groups one socket may join. None of these sockets ever receives anything.
+    /// The kernel limits how many multicast groups one socket may join. None of these sockets ever receives anything.
     sockets: Vec<UdpSocket>,
 }
 
 #[derive(Debug)]
 struct Joined {
     addresses: usize,
-    /// The socket that joined, by its index.
+    /// The index in `sockets` of the socket that joined the multicast group.
     by: usize,
 }
 
@@ -48,7 +48,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Joins the groups of an interface again. Returns the groups for which that failed.
+    /// Leaves and rejoins the solicited-node multicast groups on `interface`. Returns the error and group IP of each failed join.
     pub(crate) fn renew(&self, interface: u32) -> Vec<(io::Error, IpAddr)> {
         let its = self.joined.iter().filter(|((_, on), _)| *on == interface);
         let failed = its.filter_map(|((group, _), joined)| {
@@ -70,7 +70,7 @@ impl Groups {
         joined.addresses -= 1;
         if joined.addresses == 0 {
             if let Some(socket) = self.sockets.get(joined.by) {
-                // If the interface is gone, so is the group.
+                // If the interface is gone, so is its multicast membership.
                 let _ = socket.leave_multicast_v6(&group.0, interface);
             }
             self.joined.remove(&group);

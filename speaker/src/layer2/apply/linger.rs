@@ -1,10 +1,10 @@
-//! Leaves announced addresses on the interface while the agent restarts, so that the kernel answers for them.
+//! Leaves announced VIPs on the interface while the agent restarts, so that the kernel answers for them.
 //!
 //! The kernel answers ARP and NDP for any IP on its interfaces. The VIP gets the hold time as its valid lifetime and a preferred
 //! lifetime of 0, so it is never chosen as a source IP, and it expires if the agent does not return.
 //!
-//! The requests have a connection of their own. It has no subscriptions, so reports about interfaces never crowd out an answer. The
-//! speaker's loop waits for none of them while it runs, and not for long when it stops.
+//! Requests use their own netlink connection without subscriptions, so link notifications never crowd out a reply. The speaker's loop waits
+//! for the requests only on shutdown, with a timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,22 +22,22 @@ use tokio::task::JoinHandle;
 use super::schedule::Binding;
 use crate::log::Abridged;
 
-/// How long the kernel may take for all addresses together.
+/// The timeout for adding or removing a whole batch of VIPs.
 const NETLINK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Addresses by the error with which the kernel refused them. There is one log line for each error.
+/// VIPs, grouped by the error with which the kernel refused them. There is one log line for each error.
 type Refused = BTreeMap<String, BTreeSet<IpAddr>>;
 
-/// Removes addresses that were left to the kernel, in one task at a time.
+/// Removes the VIPs that a previous agent left on the interfaces, in one background task at a time.
 #[derive(Debug, Default)]
 pub(crate) struct LeftoverRemoval {
     task: Option<JoinHandle<()>>,
-    /// Something changed since the last search.
+    /// State has changed since the last search for leftover VIPs.
     due: bool,
 }
 
 impl LeftoverRemoval {
-    /// Removes what `search` finds, if anything has `changed` since the last search and the last removal is over.
+    /// Removes the leftover VIPs that `search` finds, if anything has `changed` since the last search and the last removal is over.
     pub(crate) fn run(&mut self, changed: bool, search: impl FnOnce() -> Vec<Binding>) {
         self.due |= changed;
         if self.due && self.task.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -48,7 +48,7 @@ impl LeftoverRemoval {
     }
 }
 
-/// Removes addresses that other nodes announce now. Logs what it did.
+/// Removes leftover VIPs that other nodes now announce from this node's interfaces, and logs the result.
 pub(crate) async fn remove_all(bindings: Vec<Binding>) {
     if bindings.is_empty() {
         return;
@@ -128,7 +128,7 @@ fn message((address, interface): Binding) -> AddressMessage {
     }
 }
 
-/// Puts the address on the interface for `hold` (whole seconds, at least one), or renews it.
+/// Puts the VIP on the interface for `hold` (whole seconds, at least one), or renews it.
 pub(crate) async fn leave(handle: &Handle, binding: Binding, hold: Duration) -> Result<(), Error> {
     let mut lifetime = CacheInfo::default();
     lifetime.ifa_preferred = 0;

@@ -1,7 +1,7 @@
 //! Layer-2 side effects: sending frames, joining multicast groups, and leaving VIPs to the kernel (`linger`).
 //!
-//! `schedule` says when announcements are due, and `queue` when a frame that is due leaves. [`FrameSender`] is the edge; `sockets` and,
-//! in tests, `Memory` implement it.
+//! `schedule` says when announcements are due, and `queue` when a frame that is due leaves. [`FrameSender`] is the I/O boundary; `sockets`
+//! and, in tests, `Memory` implement it.
 
 pub(crate) mod groups;
 pub(crate) mod linger;
@@ -18,7 +18,7 @@ use std::io;
 use crate::layer2::frame::Frame;
 use crate::layer2::frame::arp::Mac;
 
-/// Sends frames.
+/// Sends ARP and NDP frames.
 pub(crate) trait FrameSender {
     /// The MAC address of an interface that frames can be sent on.
     fn mac(&self, interface: u32) -> Option<Mac>;

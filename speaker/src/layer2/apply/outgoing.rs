@@ -1,6 +1,6 @@
 //! Queued outgoing frames, with their purpose and priority. Pure.
 //!
-//! The bytes are made when a frame leaves, with the MAC address that its interface has then.
+//! A frame is encoded when it is sent, with its interface's current MAC address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -9,7 +9,7 @@ use crate::layer2::frame::Frame;
 use crate::layer2::frame::arp::{Arp, Mac, Operation};
 use crate::layer2::frame::ndp::Ndp;
 
-/// A frame that is due.
+/// An ARP or NDP frame that is waiting to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outgoing {
     /// A liveness request to a member or another host. Without a source IP, it is sent as a probe.
@@ -31,25 +31,25 @@ pub(crate) enum Outgoing {
     Check(IpAddr),
 }
 
-/// The order in which frames leave.
+/// The send priority of a queued frame, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
-    /// Ownership waits for the result, and all addresses depend on it.
+    /// A liveness request, whose result can affect the ownership of every VIP.
     Question,
-    /// A client waits.
+    /// An ARP or NDP reply that a client is waiting for.
     Answer,
-    /// Clients may be sending to the wrong node.
+    /// A VIP's first announcement or defence: clients may be sending to the wrong node.
     Announcement,
-    /// Sent before first probes, so that new VIPs are served one by one and not all at the end.
+    /// A follow-up conflict probe. Sent before first probes, so that new VIPs are served one by one and not all at the end.
     FurtherProbe,
-    /// A new address waits.
+    /// A VIP's first conflict probe. A new VIP is not announced until probing ends.
     FirstProbe,
-    /// Nobody waits.
+    /// A repeated announcement or periodic check that nothing is waiting for.
     Routine,
 }
 
 impl Outgoing {
-    /// The frames that announce an address in a round. So that hosts do not forget it, one form of ARP is enough.
+    /// The frames for one announcement round of a VIP. Periodic refreshes omit the gratuitous ARP reply: one form keeps caches fresh.
     pub(crate) fn round(address: IpAddr, round: Round) -> impl Iterator<Item = Self> {
         let first = match round {
             Round::First => Self::Announcement(address),

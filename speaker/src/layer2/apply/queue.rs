@@ -1,4 +1,4 @@
-//! The frames that are due on an interface, most urgent first. Its clock and its sender are arguments.
+//! An interface's send queue for ARP or NDP frames, most urgent first. The caller supplies the clock and the sender.
 //!
 //! A frame stays queued while the kernel rejects it or the rate limit delays it. A frame that is already queued is not added again, so
 //! a slow link carries fewer repeats and every VIP gets its turn.
@@ -26,7 +26,7 @@ const MAX_ANSWERS_IN_A_ROW: u32 = 3;
 /// A frame with the index of its interface.
 pub(crate) type Due = (u32, Outgoing);
 
-/// Whether a frame may leave when its turn has come.
+/// Whether the frame at the head of the queue may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permit {
     Now,
@@ -58,7 +58,7 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Whether the frame has waited for longer than a host waits for an answer.
+    /// Whether the frame has been queued for longer than a host waits for an ARP or NDP reply.
     pub(crate) fn is_late(&self) -> bool {
         self.waited >= ANSWER_LIFETIME
     }
@@ -86,7 +86,7 @@ impl Queue {
         }
     }
 
-    /// Adds a frame, unless it waits already. Returns false if there is no room for it.
+    /// Queues a frame, unless it is already queued. Returns false if the frame is a reply and too many replies are queued.
     pub(crate) fn push(&mut self, due: Due, now: Duration) -> bool {
         let urgency = due.1.urgency();
         let alike = self.order.get(&urgency).map_or(0, VecDeque::len);
@@ -104,7 +104,7 @@ impl Queue {
         true
     }
 
-    /// When the next frame has its turn.
+    /// When the next frame may be sent. `None` if the queue is empty.
     pub(crate) fn next(&self) -> Option<Duration> {
         (!self.order.is_empty()).then_some(self.not_before)
     }
@@ -114,7 +114,7 @@ impl Queue {
         self.order.is_empty() && self.not_before <= now
     }
 
-    /// Gives the most urgent frame its turn, unless it has to wait. `permit` gets the frame and the time.
+    /// Tries to send the most urgent frame, subject to `permit`. Returns `None` if the queue is empty or the frame must wait.
     pub(crate) fn send_next(
         &mut self,
         sender: &mut impl FrameSender,

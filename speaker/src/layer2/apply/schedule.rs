@@ -9,25 +9,25 @@ use std::time::Duration;
 
 use ferrolb_api::internal::ip_bits;
 
-/// The first rounds, in milliseconds after the start.
+/// The times of a VIP's first announcements, in milliseconds after its burst starts.
 const FIRST_ROUNDS_MS: [u64; 3] = [0, 100, 500];
-/// The maximum number of rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand VIPs.
+/// The maximum number of announcement rounds in one step of the loop: a heartbeat must not wait for the frames of ten thousand VIPs.
 const MAX_ROUNDS_PER_STEP: usize = 256;
 
-/// One in so many rounds after the burst is a [`Round::Check`]: conflicts are forgotten after five minutes, so it comes more often.
+/// One in this many periodic announcements is a [`Round::Check`], so that a conflict is seen again before its five-minute expiry.
 const ROUNDS_PER_CHECK: u32 = 4;
 
-/// Rounds after a burst are due at multiples of this. So a node with thousands of VIPs wakes for many of them at once.
+/// Periodic announcements are due at multiples of this interval, so a node with thousands of VIPs handles many in one wakeup.
 const REFRESH_SLOT: Duration = Duration::from_secs(1);
 
 /// How often an announcement is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// Rounds in a burst, at least 1.
+    /// The number of announcements in the burst that follows a VIP takeover, at least 1.
     pub repeat: u32,
-    /// The time between two rounds of a burst. The first three follow each other faster.
+    /// The time between announcements in the initial burst. The first three follow each other faster.
     pub interval: Duration,
-    /// The time between two rounds after the burst; zero: none.
+    /// The time between periodic announcements after the initial burst. Zero disables them.
     pub refresh: Duration,
 }
 
@@ -42,7 +42,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// When a round of the burst is due, from its start.
+    /// The delay from the start of an announcement burst to `round`. `None` if the burst has no such round.
     fn at(&self, round: u32) -> Option<Duration> {
         let first = FIRST_ROUNDS_MS.map(Duration::from_millis);
         let [.., last] = first;
@@ -54,13 +54,13 @@ impl Pace {
 
     /// The delay before a VIP's first refresh after its burst. VIPs that were taken over together are refreshed at different times.
     fn first_refresh(&self, (address, _): Binding) -> Duration {
-        // Steps of the golden ratio spread any number evenly.
+        // Steps of the golden ratio spread any number of consecutive VIPs evenly.
         let permille = ip_bits(address) % 1000 * 617 % 1000;
         self.refresh / 2 + self.refresh / 1000 * permille as u32
     }
 }
 
-/// Why a round is due.
+/// Why a VIP's announcement is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Round {
     /// The first announcement, which tells neighbours the VIP's new location.
@@ -76,27 +76,27 @@ pub(crate) enum Round {
 /// An IP and an interface index.
 pub(crate) type Binding = (IpAddr, u32);
 
-/// The schedule of every announced VIP. The loop asks it at each step, so what is due is found without looking at the rest.
+/// The announcement schedule of every VIP, indexed by due time because the main loop polls it at each step.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schedule {
     pace: Pace,
     plans: BTreeMap<Binding, Plan>,
-    /// All bindings, by the time of their next round.
+    /// Each pair of VIP and interface, ordered by the time of its next announcement.
     order: BTreeSet<(Duration, Binding)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     begun: Duration,
-    /// Rounds of the burst done so far.
+    /// How many announcements of the initial burst are done.
     done: u32,
-    /// Rounds after the burst.
+    /// How many periodic announcements have followed the initial burst.
     refreshed: u32,
     next: Duration,
 }
 
 impl Plan {
-    /// The plan after a round at `now`. Missed rounds are not made up for.
+    /// Advances the plan after an announcement at `now`. Missed announcements are skipped.
     fn after(mut self, now: Duration, pace: &Pace, binding: Binding) -> Self {
         let at = |round| pace.at(round).map(|after| self.begun + after);
         let was_burst = at(self.done).is_some();
@@ -107,7 +107,7 @@ impl Plan {
             Some(next) => next,
             None if pace.refresh.is_zero() => Duration::MAX,
             None if was_burst => slot(now + pace.first_refresh(binding)),
-            // The nearest slot: a round is always a little late, and that must not cost the next one a whole slot.
+            // Round to the nearest `REFRESH_SLOT`: an announcement is always a little late, and rounding up would add a whole slot.
             None => slot(now + pace.refresh - REFRESH_SLOT.min(pace.refresh) / 2),
         };
         self.refreshed = self.refreshed.wrapping_add(u32::from(!was_burst));
@@ -115,7 +115,7 @@ impl Plan {
     }
 }
 
-/// The first slot that is not before `at`.
+/// Rounds `at` up to a multiple of `REFRESH_SLOT`.
 fn slot(at: Duration) -> Duration {
     let slots = at.as_millis().div_ceil(REFRESH_SLOT.as_millis());
     REFRESH_SLOT * u32::try_from(slots).unwrap_or(u32::MAX)
@@ -129,7 +129,7 @@ impl Schedule {
         }
     }
 
-    /// Starts the burst, or restarts it. The first round is due at once.
+    /// Starts or restarts a VIP's announcement burst on an interface. The first announcement is due at once.
     pub(crate) fn start(&mut self, binding: Binding, now: Duration) {
         self.stop(binding);
         let plan = Plan {
@@ -148,12 +148,12 @@ impl Schedule {
         }
     }
 
-    /// When the next round is due.
+    /// When the next announcement is due.
     pub(crate) fn next(&self) -> Option<Duration> {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// The rounds that are due, oldest first. Any beyond `MAX_ROUNDS_PER_STEP` wait for the next call.
+    /// The announcement rounds that are due, oldest first. Any beyond `MAX_ROUNDS_PER_STEP` wait for the next call.
     pub(crate) fn due(&mut self, now: Duration) -> Vec<(Binding, Round)> {
         let mut due = Vec::new();
         while due.len() < MAX_ROUNDS_PER_STEP && self.next().is_some_and(|at| at <= now) {

@@ -1,5 +1,4 @@
-//! The sender on packet sockets: one for each protocol and interface that may announce, each with a task that forwards what it
-//! receives.
+//! Packet sockets, one for each protocol and interface that may announce. Each has a task that forwards received frames.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -61,7 +60,7 @@ impl Sockets {
         }
     }
 
-    /// Opens and closes sockets until they match the interfaces. Returns the ones that could not be opened.
+    /// Opens and closes sockets until they match the interfaces. Returns a problem for each interface that failed.
     pub(crate) fn sync(&mut self, links: &HostSnapshot, patterns: &Patterns) -> Vec<Problem> {
         let wanted: BTreeMap<u32, &Link> =
             candidates(links, patterns).map(|l| (l.index, l)).collect();

@@ -31,11 +31,11 @@ pub(crate) type Eligibility = Result<Interfaces, Reason>;
 pub(crate) struct Inputs<'a> {
     /// This node.
     pub node: LocalNode<'a>,
-    /// The interfaces.
+    /// The host's interfaces and their IPs.
     pub links: &'a HostSnapshot,
     /// Which interfaces lead to containers only.
     pub patterns: &'a Patterns,
-    /// Which addresses hosts on the LAN have.
+    /// The conflict probe results: which VIPs other LAN hosts use.
     pub probes: &'a Probes,
     /// Interfaces with an open socket. Without one (no permission to open it, or it just broke) nothing can be announced there.
     pub open: &'a BTreeSet<u32>,
@@ -166,7 +166,7 @@ pub(crate) fn covering(state: &State, address: IpAddr) -> Vec<&L2Advertisement> 
     all
 }
 
-/// The advertisements that decide that this node may not announce the VIP: those that cover it but do not fit this node, or those that
+/// The L2Advertisements that explain why this node may not announce the VIP: those that cover it but do not fit this node, or those that
 /// select its pool but not its Services.
 pub(crate) fn advertised(state: &State, address: IpAddr, reason: Reason) -> Advertised {
     let covering = match reason {

@@ -11,21 +11,21 @@ use std::time::Duration;
 use crate::layer2::apply::schedule::Binding;
 use crate::layer2::frame::arp::Mac;
 
-/// Longer than the handover tail of the ownership protocol, so a node that still announces after it is the owner.
+/// The delay before defending a VIP. Longer than the overlap in a handover, so a node that still announces the VIP by then is its owner.
 const DEFEND_DELAY: Duration = Duration::from_millis(500);
-/// The minimum time between two defences (RFC 5227).
+/// The minimum time between two announcements that defend a VIP (RFC 5227).
 const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
-/// The minimum time between defences against an unreachable member, which yields as soon as it sees one.
+/// The minimum time between defensive announcements against an unreachable member, which yields the VIP as soon as it sees one.
 const MEMBER_DEFEND_INTERVAL: Duration = Duration::from_secs(1);
-/// A conflict that paused for this long begins anew.
+/// After this long without a conflicting frame, the next such frame starts a new IP conflict.
 const CONFLICT_RESET_TIME: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// A conflict with a member that is heard is over after this time without a claim.
+/// An IP conflict with a reachable member ends after this long without a conflicting frame.
 const MEMBER_CONFLICT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Conflicts are forgotten this long after the last foreign frame.
 const CONFLICT_LIFETIME: Duration = Duration::from_secs(300);
 
-/// A foreign claim.
+/// Another host's ARP or NDP claim to a VIP that this node announces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Conflict {
     /// The other host that claims the VIP.
@@ -47,7 +47,7 @@ struct Conflict {
 pub(crate) struct Defence {
     /// VIP and interface to announce once.
     pub binding: Binding,
-    /// The other host.
+    /// The MAC address of the conflicting host.
     pub mac: Mac,
     /// Whether to log the conflict.
     pub report: bool,
@@ -95,13 +95,13 @@ impl Conflicts {
         now.saturating_sub(c.first)
     }
 
-    /// When the next action is due.
+    /// When the next defensive announcement is due.
     pub(crate) fn next(&self) -> Option<Duration> {
         self.0.values().filter_map(|c| c.due).min()
     }
 
-    /// The defences that are due for bindings that this node still announces. A reachable member may claim a VIP briefly after handing
-    /// it over; such a claim is answered but not reported.
+    /// The defensive announcements that are due for VIPs that this node still announces. A reachable member may claim a VIP briefly after
+    /// handing it over; such a claim is answered but not reported.
     pub(crate) fn due(
         &mut self,
         now: Duration,
@@ -134,7 +134,7 @@ impl Conflicts {
         due
     }
 
-    /// Ends the conflicts with reachable members that have stopped claiming, because the ownership protocol resolves those.
+    /// Ends the conflicts with reachable members that have stopped claiming the VIP, because the ownership protocol takes over.
     pub(crate) fn end(&mut self, now: Duration, heard: impl Fn(Mac) -> bool) {
         for c in self.0.values_mut().filter(|c| !c.over) {
             c.over = now > c.last + MEMBER_CONFLICT_TIMEOUT && heard(c.mac);
@@ -146,7 +146,7 @@ impl Conflicts {
         self.iter().map(|((a, _), _)| a).collect()
     }
 
-    /// The binding and the other host's MAC address for each active conflict that lasted beyond `DEFEND_DELAY`.
+    /// The VIP, interface and other host's MAC address for each active conflict that lasted beyond `DEFEND_DELAY`.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Binding, Mac)> {
         self.0
             .iter()

@@ -38,17 +38,17 @@ const MINORITY_YIELD_DELAY: Duration = Duration::from_secs(1);
 /// Detects other hosts and members that use a VIP.
 #[derive(Debug)]
 pub(super) struct ConflictDetection {
-    /// The members' UDP port, for messages.
+    /// The members' UDP port, shown in conflict reports.
     port: u16,
     neighbours: Neighbours,
     probes: Probes,
     conflicts: Conflicts,
-    /// The members that rank higher for an address than this node, each with when that was first seen and when the entry expires.
+    /// The members that rank higher for a VIP than this node, each with when that was first seen and when the entry expires.
     better: BTreeMap<(Mac, IpAddr), (Duration, Duration)>,
     defences: u64,
-    /// Addresses that a host turned out to have, by host.
+    /// VIPs that a probe found in use, by the host's MAC address, waiting to be logged.
     taken: AddressLog<Mac>,
-    /// Addresses that another host claims too, by host.
+    /// This node's VIPs that another host also claims, by that host's MAC address, waiting to be logged.
     contested: AddressLog<Mac>,
 }
 
@@ -71,7 +71,7 @@ impl ConflictDetection {
         &self.probes
     }
 
-    /// How often an address was defended.
+    /// How many announcements were queued to defend a VIP against a conflicting host.
     pub(super) fn defences(&self) -> u64 {
         self.defences
     }
@@ -131,7 +131,7 @@ impl ConflictDetection {
             return false;
         };
         let lasted = self.conflicts.unheard(binding, mac, now);
-        // A member that is in the wrong yields at once. One that insists has a majority on its side.
+        // A member without majority support yields the VIP at once, so one that keeps claiming it has that support.
         let outvoted = lasted >= MINORITY_YIELD_DELAY && ownership.is_minority();
         if !gives_way.unwrap_or_else(|| outvoted || ownership.yields(address)) {
             return false;
@@ -146,8 +146,7 @@ impl ConflictDetection {
         true
     }
 
-    /// Rule 17: compares ranks with the member at `mac`, for when no planned move is possible. Returns whether this node yields the
-    /// address.
+    /// Rule 17: compares ranks with the member at `mac`, for when no planned move is possible. Returns whether this node yields the VIP.
     pub(super) fn compare_with(
         &mut self,
         mac: Mac,
@@ -163,14 +162,16 @@ impl ConflictDetection {
         let (its, mine) = (weights.get(member), weights.get(me));
         if its <= mine {
             self.better.remove(&(mac, address));
-            // If that member has the address, it is about to yield. Only the best member probes early, because several would collide.
+            // If the lower-ranked member has the VIP, it is about to yield. Only the best member probes early, because several would
+            // collide.
             let best = weights.iter().min_by_key(|(_, weight)| Reverse(**weight));
             if its < mine && best.is_some_and(|(name, _)| name == me) {
                 self.probes.hasten(address, mac, now);
             }
             return false;
         }
-        // Wait before yielding: hellos are a round late, so a fault that hits all members makes the others look better for a moment.
+        // Wait before yielding the VIP: hellos are a round late, so a fault that hits all members makes other members look better for a
+        // moment.
         let wait = ownership.timers().silence;
         let (since, until) = self.better.entry((mac, address)).or_insert((now, now));
         *until = now + wait;
@@ -205,7 +206,7 @@ impl ConflictDetection {
         }
     }
 
-    /// Forgets an address that no Service has any more.
+    /// Forgets a VIP that no Service has any more.
     pub(super) fn forget(&mut self, address: IpAddr) {
         self.probes.forget(address);
     }
@@ -232,7 +233,7 @@ impl ConflictDetection {
         }
     }
 
-    /// Sends the probes that are due, and marks the addresses whose verdict changed.
+    /// Sends the conflict probes that are due, and marks the VIPs whose result changed as `dirty`.
     pub(super) fn probe(
         &mut self,
         lan: &mut Lan,
@@ -242,7 +243,7 @@ impl ConflictDetection {
         now: Duration,
     ) {
         self.better.retain(|_, (_, until)| now < *until);
-        // Members that are heard again have a say in who announces an address, so their answers are no obstacle any more.
+        // Once a member is reachable again, the ownership protocol decides, so the member's probe replies no longer block a VIP.
         let heard = |mac: &Mac| {
             let member = self.neighbours.member(*mac);
             member.is_none_or(|member| ownership.hears_from(member))
@@ -282,7 +283,7 @@ impl ConflictDetection {
         match turn.outcome {
             Outcome::Sent => self.probes.sent(binding, now),
             Outcome::Failed(_) if turn.is_late() => self.probes.refused(binding, now),
-            // Its interface has gone. The address is probed anew where that is possible.
+            // The probe's interface is gone. Restart probing the VIP on the remaining interfaces.
             Outcome::Dropped if self.probes.is_unsent(binding) => {
                 self.probes.forget(binding.0);
                 dirty.add([binding.0]);
@@ -291,7 +292,7 @@ impl ConflictDetection {
         }
     }
 
-    /// The bindings among `ours` that must be defended with an announcement now.
+    /// The pairs of VIP and interface among `ours` that must be defended with an announcement now.
     pub(super) fn defend(
         &mut self,
         ours: impl Fn(Binding) -> bool,
@@ -325,13 +326,13 @@ impl ConflictDetection {
         defences.into_iter().map(|d| d.binding).collect()
     }
 
-    /// When the next probe or defence is due.
+    /// When the next conflict probe or defensive announcement is due.
     pub(super) fn next(&self) -> Option<Duration> {
         let both = [self.conflicts.next(), self.probes.next()];
         both.into_iter().flatten().min()
     }
 
-    /// Who else claims an address.
+    /// The other host or member that claims a VIP, if any.
     pub(super) fn conflict(&self, address: IpAddr, ownership: View<'_>) -> Option<Conflict> {
         let mac = match self.probes.verdict(address) {
             Verdict::Member(mac) => mac,

@@ -1,8 +1,8 @@
-//! Maps MAC addresses to members. Hellos and link states say whose they are. For a member of an older version or with another key,
-//! only the frames of its kernel do. Pure.
+//! Maps MAC addresses to members, using hellos and link states. A member with an older version or another key is identified only by its
+//! kernel's ARP and NDP frames. Pure.
 //!
-//! When a host claims one of our addresses and that host is a member, the message names it: a member that this node cannot talk to is
-//! a different fault from a stranger on the LAN. A member is also not a host to which an address must be left.
+//! If the host that claims a VIP is a member, the conflict report names it: an unreachable member is a different fault from an unknown host
+//! on the LAN. Nor must a VIP be left to a member, as it must to another host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -50,7 +50,7 @@ impl Neighbours {
             .filter(|ip| !self.macs.contains_key(ip))
     }
 
-    /// The member with this MAC address, if a frame of it was heard.
+    /// The member with this MAC address, if known.
     pub(crate) fn member(&self, mac: Mac) -> Option<&NodeName> {
         self.sealed.get(&mac).or_else(|| {
             let (ip, _) = self.macs.iter().find(|(_, m)| **m == mac)?;

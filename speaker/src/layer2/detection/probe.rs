@@ -56,9 +56,9 @@ struct Probe {
     unsent: BTreeSet<u32>,
     questions: usize,
     next: Duration,
-    /// Who answered in this round.
+    /// The host that answered in the current round of probes.
     heard: Option<Mac>,
-    /// Who answered in the previous round.
+    /// The host that answered in the previous round of probes.
     taken: Option<Mac>,
 }
 
@@ -161,7 +161,7 @@ impl Probes {
         theirs
     }
 
-    /// Frees and returns the VIPs claimed by `mac`, which belongs to a reachable member.
+    /// Clears the conflicts with the reachable member at `mac`, and returns the affected VIPs.
     pub(crate) fn free_those_of(&mut self, mac: Mac) -> BTreeSet<IpAddr> {
         self.members.remove(&mac);
         let its = |a: &&Probe| a.taken == Some(mac) || a.heard == Some(mac);
@@ -181,7 +181,7 @@ impl Probes {
         self.free.insert(address);
     }
 
-    /// Whether any VIP has no verdict yet.
+    /// Whether any VIP still awaits its first probe result.
     pub(crate) fn is_pending(&self) -> bool {
         self.asked.values().any(|asked| asked.taken.is_none())
     }
@@ -236,7 +236,7 @@ impl Probes {
         }
     }
 
-    /// When the next step is due.
+    /// When the next conflict probe or probe result is due.
     pub(crate) fn next(&self) -> Option<Duration> {
         self.order.first().map(|(at, _)| *at)
     }

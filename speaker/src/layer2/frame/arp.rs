@@ -74,7 +74,7 @@ impl Arp {
         })
     }
 
-    /// The frame without padding: the driver pads it.
+    /// Encodes the frame without padding: the driver pads it.
     pub fn build(&self) -> [u8; FRAME] {
         let mut frame = [0u8; FRAME];
         if let Some(mut ethernet) = MutableEthernetPacket::new(&mut frame) {
@@ -127,7 +127,7 @@ impl Arp {
         }
     }
 
-    /// Announces to everybody that `address` is at `mac`. Some stacks update their caches only on the request form and some only
+    /// A gratuitous ARP frame announcing that `address` is at `mac`. Some stacks update their caches only on the request form and some only
     /// on the reply form, so both are sent.
     pub fn gratuitous(operation: Operation, address: Ipv4Addr, mac: Mac) -> Self {
         Self {

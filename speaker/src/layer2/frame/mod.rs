@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use arp::{Arp, Mac, Operation};
 use ndp::{Kind, Ndp};
 
-/// A frame of either protocol.
+/// An ARP or NDP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Frame {
     /// IPv4.
@@ -24,7 +24,7 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// Parses a frame. `None` if it belongs to neither protocol or is not valid.
+    /// Parses a frame. `None` if it is not valid ARP or NDP.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let arp = Arp::parse(bytes).map(Self::Arp);
         arp.or_else(|| Ndp::parse(bytes).map(Self::Ndp))
@@ -51,7 +51,7 @@ impl Frame {
         }
     }
 
-    /// The address that the frame is about.
+    /// The frame's ARP or NDP target IP.
     pub fn target(&self) -> IpAddr {
         match self {
             Self::Arp(arp) => arp.target.into(),
@@ -94,7 +94,7 @@ impl Frame {
         }
     }
 
-    /// The frames that tell everybody that `address` is at `mac` now.
+    /// The gratuitous ARP frames, or the unsolicited neighbour advertisement, announcing that `address` is at `mac`.
     pub fn announcements(address: IpAddr, mac: Mac) -> Vec<Self> {
         match address {
             IpAddr::V4(v4) => [Operation::Request, Operation::Reply]

@@ -20,7 +20,7 @@ const MESSAGE_OFFSET: usize = IP_OFFSET + 40;
 const OPTIONS_OFFSET: usize = MESSAGE_OFFSET + 24;
 const ETHERTYPE: [u8; 2] = [0x86, 0xdd];
 const ICMPV6: u8 = 58;
-/// A router never forwards these messages, so a smaller value shows that one did (RFC 4861 section 7.1).
+/// The hop limit of NDP messages. A smaller value shows that a router forwarded the message, which is invalid (RFC 4861 section 7.1).
 const HOP_LIMIT: u8 = 255;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
@@ -60,13 +60,13 @@ pub struct Ndp {
     pub to: Ipv6Addr,
     /// Solicitation or advertisement.
     pub kind: Kind,
-    /// The address in question.
+    /// The IP being resolved or advertised.
     pub target: Ipv6Addr,
     /// The link-layer address in the option: of the sender of a solicitation, of the target of an advertisement.
     pub mac: Option<Mac>,
 }
 
-/// The group that the owner of an address listens to (RFC 4291 section 2.7.1).
+/// The solicited-node multicast group of `address` (RFC 4291 section 2.7.1).
 pub fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
     let [.., a, b, c] = address.octets();
     Ipv6Addr::new(
@@ -81,7 +81,7 @@ pub fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
     )
 }
 
-/// The MAC address of an IPv6 group (RFC 2464 section 7).
+/// The MAC address of an IPv6 multicast group (RFC 2464 section 7).
 fn group_mac(group: Ipv6Addr) -> Mac {
     let [.., a, b, c, d] = group.octets();
     Mac([0x33, 0x33, a, b, c, d])
@@ -179,8 +179,8 @@ impl Ndp {
         frame
     }
 
-    /// The advertisement of the host `mac` that answers this solicitation (RFC 4861 section 7.2.4). An asker without an address is
-    /// answered for all to hear. `None` if this is no solicitation.
+    /// The advertisement of the host `mac` that answers this solicitation (RFC 4861 section 7.2.4). If the source IP is unspecified, the
+    /// reply goes to all nodes. `None` if this is no solicitation.
     pub fn answer(&self, mac: Mac) -> Option<Self> {
         if self.kind != Kind::Solicitation {
             return None;
@@ -229,7 +229,7 @@ impl Ndp {
         }
     }
 
-    /// Tells everybody that `address` is at `mac` now (RFC 4861 section 7.2.6).
+    /// An unsolicited neighbour advertisement that `address` is at `mac` now (RFC 4861 section 7.2.6).
     pub fn unsolicited(address: Ipv6Addr, mac: Mac) -> Self {
         Self {
             source: mac,
@@ -246,7 +246,7 @@ impl Ndp {
     }
 }
 
-/// The checksum of an ICMPv6 message, whatever stands in its place there (RFC 4443 section 2.3).
+/// The checksum of an ICMPv6 message, ignoring its current checksum field (RFC 4443 section 2.3).
 fn checksum(message: &[u8], from: Ipv6Addr, to: Ipv6Addr) -> u16 {
     let (from, to) = (from.octets().into(), to.octets().into());
     ipv6_checksum(message, 1, &[], &from, &to, Icmpv6)

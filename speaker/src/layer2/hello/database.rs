@@ -1,6 +1,6 @@
-//! The link states of all members, and who has acknowledged this node's. Pure.
+//! The link states (interface reports) of all members, and which members have acknowledged this node's link states. Pure.
 //!
-//! Those of a dead member stay: its LAN is still the LAN of the addresses in its subnets.
+//! A dead member's link states are kept: they still identify the LAN of the VIPs in its subnets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use super::link_state::{LinkState, Reachability, Steering, Update};
 use crate::member_report::{MemberReport, Reports};
 use crate::ownership::message::NodeName;
 
-/// An update that is at most so many versions behind was overtaken. Any other comes from a new process.
+/// A link-state update fewer than this many versions behind was reordered. One further behind comes from a restarted agent.
 const MAX_REORDERING: u64 = 1024;
-/// The pause between two copies of an update doubles so many times. An older release never acknowledges one.
+/// How many times the retransmission delay of a link-state update doubles. Older releases never acknowledge updates.
 const MAX_BACKOFF_EXPONENT: u32 = 6;
-/// After so many copies, a member that has sent no update counts as one of an older release.
+/// After this many link-state updates to a member that has sent none, the member is assumed to run an older release.
 const COPIES_BEFORE_REPORT: u32 = 3;
 
 /// An interface of another member.
@@ -27,19 +27,19 @@ pub(super) struct RemoteLink<'a> {
     pub is_up: bool,
 }
 
-/// This node's steering state, default forwarding method, kept flows, and bit mask of BGP routers, as in [`Update`].
+/// This node's direct forwarding readiness, default forwarding method, kept flows, and bit mask of BGP routers, as in [`Update`].
 pub(crate) type OwnSteering = (Steering, Forwarding, Option<KeptFlows>, u64);
 
 #[derive(Debug, Default)]
 struct Member {
     is_alive: bool,
-    /// Its agent is heard, or is briefly away.
+    /// The member's agent is responding, or is briefly away.
     is_live: bool,
-    /// `Ready` lasts through a restart of its agent, but not through its death.
+    /// Whether the member accepts direct forwarding. `Ready` survives an agent restart, but not a node failure.
     steering: Steering,
-    /// Its last update said `Ready`.
+    /// The member's last link-state update reported `Steering::Ready`.
     is_ready: bool,
-    /// The flows that the member keeps. Like the table in its kernel, this lasts through a restart until the next agent is ready.
+    /// The direct-forwarding flows that the member still serves. Like its kernel state, this lasts until a restarted agent is ready.
     kept: Option<KeptFlows>,
     hand_back: Report,
     report: Option<MemberReport>,
@@ -47,7 +47,7 @@ struct Member {
     forwarding: Forwarding,
     version: Option<u64>,
     links: Vec<LinkState>,
-    /// The version of this node's link states that it has.
+    /// The version of this node's link states that the member has acknowledged.
     acked: Option<u64>,
     copies: u32,
     next_copy: u64,
@@ -57,14 +57,14 @@ struct Member {
 pub(super) struct Database {
     version: u64,
     own: Vec<LinkState>,
-    /// The first version that had `own` as it is now.
+    /// The update version at which this node's link states (`own`) last changed.
     own_since: u64,
     steering: OwnSteering,
     members: BTreeMap<NodeName, Member>,
 }
 
 impl Database {
-    /// `version` is a random number.
+    /// Creates an empty link-state database. The initial `version` must be random.
     pub(super) fn new(version: u64) -> Self {
         Self {
             version,
@@ -75,7 +75,7 @@ impl Database {
         }
     }
 
-    /// The other members.
+    /// Sets the other members, and drops the link states of removed ones.
     pub(super) fn set_members(&mut self, others: &BTreeSet<&NodeName>) {
         self.members.retain(|name, _| others.contains(name));
         for &name in others {
@@ -87,7 +87,7 @@ impl Database {
         self.members.len()
     }
 
-    /// The members whose agents are heard. Returns whether that is news.
+    /// Sets the members whose agents are responding. Returns true if the set changed.
     pub(super) fn set_alive(&mut self, alive: &BTreeSet<NodeName>) -> bool {
         let mut changed = false;
         for (name, m) in &mut self.members {
@@ -101,7 +101,7 @@ impl Database {
         changed
     }
 
-    /// Which members are alive or held. Returns whether that is news.
+    /// Sets the members whose agents are responding or briefly away. Returns true if the set changed.
     pub(super) fn set_live(&mut self, is_live: impl Fn(&NodeName) -> bool) -> bool {
         let mut changed = false;
         for (name, m) in self
@@ -112,7 +112,7 @@ impl Database {
             m.is_live = is_live(name);
             changed = true;
             if !m.is_live && m.steering == Steering::Ready {
-                // It may come back with an empty kernel. The next update asks it.
+                // The member may reboot and lose its forwarding rules, so request a new update from it.
                 m.steering = Steering::Starting;
                 m.acked = None;
             }
@@ -120,7 +120,7 @@ impl Database {
         changed
     }
 
-    /// The other members, each with what keeps it from being a target of direct forwarding.
+    /// The other members, each with the reason, if any, why it cannot be a target of direct forwarding.
     pub(super) fn exclusions(&self) -> impl Iterator<Item = (&NodeName, Option<Exclusion>)> {
         self.members
             .iter()
@@ -164,7 +164,7 @@ impl Database {
             .map_or(Report::Absent, |m| m.hand_back)
     }
 
-    /// Stores the reports that came with a member's update, unless a newer update has arrived.
+    /// Stores the reports that came with a member's link-state update, unless a newer update has arrived.
     pub(super) fn set_reports(
         &mut self,
         from: &NodeName,
@@ -187,8 +187,8 @@ impl Database {
             .any(|m| m.is_live && m.forwarding == Forwarding::Direct)
     }
 
-    /// Whether all live members have sent their link states, except those that never will. `is_late`: an agent that hears this node would
-    /// have answered by now.
+    /// Whether all live members have sent their link states, except those that never will. `is_late`: an agent that receives this node's
+    /// updates would have answered by now.
     pub(super) fn is_complete(&self, is_late: bool) -> bool {
         let is_awaited = |m: &Member| {
             m.is_live
@@ -211,14 +211,14 @@ impl Database {
         }
     }
 
-    /// Whether a member has sent its link states after it learnt of the last change of this node's.
+    /// Whether a member's latest update acknowledges this node's current link states.
     pub(super) fn is_up_to_date(&self, member: &NodeName) -> bool {
         let age = |version| self.version.wrapping_sub(version);
         let acked = self.members.get(member).and_then(|m| m.acked);
         acked.is_some_and(|acked| age(acked) <= age(self.own_since))
     }
 
-    /// Returns whether that is news.
+    /// Sets the direct forwarding state that this node reports. Returns true if it changed.
     pub(super) fn set_steering(&mut self, steering: OwnSteering) -> bool {
         let is_news = self.steering != steering;
         if is_news {
@@ -228,7 +228,7 @@ impl Database {
         is_news
     }
 
-    /// Starts a new version of this node's update, so that it is sent to all members again.
+    /// Starts a new version of this node's link-state update, so that it is sent to all members again.
     pub(super) fn next_version(&mut self) {
         self.version = self.version.wrapping_add(1);
         for m in self.members.values_mut().filter(|m| m.version.is_some()) {
@@ -241,7 +241,7 @@ impl Database {
         &self.own
     }
 
-    /// Whether this node has said that members answer on an interface. Then one more answer changes nothing.
+    /// Whether this node's link states already report that members reply on the interface.
     pub(super) fn reaches_members(&self, index: u32) -> bool {
         let mut own = self.own.iter();
         own.any(|link| link.index == index && link.reachability == Reachability::Members)
@@ -258,7 +258,7 @@ impl Database {
         })
     }
 
-    /// Takes a member's update, and returns the answer if it wants one.
+    /// Stores a member's link-state update. Returns this node's update as an acknowledgement, if one was requested.
     pub(super) fn receive(&mut self, from: &NodeName, update: Update) -> Option<Update> {
         let m = self.members.get_mut(from)?;
         let behind = m.version.map(|held| held.wrapping_sub(update.version));
@@ -280,7 +280,7 @@ impl Database {
         update.wants_ack.then(|| answer(m))
     }
 
-    /// The updates to send in this round.
+    /// The link-state updates to send in this hello round, with their recipients.
     pub(super) fn due(&mut self, round: u64) -> Vec<(NodeName, Update)> {
         let mut due = Vec::new();
         for (name, m) in &mut self.members {
@@ -296,7 +296,7 @@ impl Database {
         due
     }
 
-    /// The members that are alive and do not know this protocol.
+    /// The members that have never answered a link-state update, and so are assumed to run an older release.
     pub(super) fn older_members(&self) -> impl Iterator<Item = &NodeName> {
         let is_older = |m: &Member| m.version.is_none() && m.copies >= COPIES_BEFORE_REPORT;
         let all = self.members.iter();

@@ -1,4 +1,4 @@
-//! Joins the interfaces and the link states: frames, updates and the time go in, what to send and the [`Topology`] come out. Pure.
+//! The LAN discovery state machine. Takes frames, link-state updates and the time; produces messages to send and the [`Topology`]. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,16 +17,16 @@ use super::report::{Report, report};
 use super::topology::{Topology, topology};
 use crate::ownership::message::NodeName;
 
-/// How many broadcasts a LAN carries in a round. In a larger cluster, the other hellos go to one peer.
+/// How many broadcast hellos a LAN carries in a round. In a larger cluster, the other hellos go to one peer.
 const MAX_BROADCASTS_PER_ROUND: usize = 32;
-/// For how many rounds the reply to a request counts.
+/// For how many hello intervals a reply to a hello is accepted.
 const REPLY_TIMEOUT_ROUNDS: u32 = 2;
-/// A neighbour that has sent no hello for so many periods has stopped.
+/// A neighbour that has sent no hello for this many broadcast periods counts as stopped.
 const STOPPED_AFTER_PERIODS: u64 = 3;
-/// Where hellos do not pass, a member's subnet is looked for once in so many periods.
+/// Where hellos are filtered, a member's subnet is probed by ARP or NDP once in this many broadcast periods.
 const SEARCH_INTERVAL_PERIODS: u64 = 10;
 
-/// A frame or update for the driver to send.
+/// A frame or link-state update for the driver to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Output {
     /// A hello to this MAC address, on its interface.
@@ -41,7 +41,7 @@ pub(super) enum Output {
 pub(super) struct Received {
     /// The reply to the hello's sender. If it names a VIP, send it only if this node announces the VIP on that interface.
     pub reply: Option<Hello>,
-    /// The sender has just announced this address.
+    /// The VIP that the hello's sender confirms it announces.
     pub announces: Option<IpAddr>,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Received {
 pub(super) struct Discovery {
     me: NodeName,
     interval: Duration,
-    /// Added to the clock in a token, so that the tokens of two processes differ.
+    /// Added to the clock in a hello's anti-replay token, so that the tokens of two processes differ.
     token_offset: u64,
     round: u64,
     next_round: Duration,
@@ -67,7 +67,7 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    /// Creates the discovery state. `interval` is the length of a round, and `seed` a random number.
+    /// Creates the discovery state. `interval` is the time between hellos, and `seed` a random number.
     pub(super) fn new(me: NodeName, interval: Duration, seed: u64) -> Self {
         Self {
             me,
@@ -125,7 +125,7 @@ impl Discovery {
         self.is_stale |= self.database.set_alive(alive);
     }
 
-    /// Which members are alive or held.
+    /// Sets the members whose agents are responding or briefly away.
     pub(super) fn set_live(&mut self, is_live: impl Fn(&NodeName) -> bool) {
         self.is_stale |= self.database.set_live(is_live);
     }
@@ -138,7 +138,7 @@ impl Discovery {
         &self.database
     }
 
-    /// The database, for a change that the next tick evaluates.
+    /// The link-state database, for modification. The next tick recomputes the topology.
     pub(super) fn database_mut(&mut self) -> &mut Database {
         self.is_stale = true;
         &mut self.database
@@ -146,7 +146,7 @@ impl Discovery {
 
     /// Whether the link states of all live members have been applied.
     pub(super) fn is_complete(&self, waited: Duration) -> bool {
-        // A lost update is repeated within one interval.
+        // A lost link-state update is resent within one hello interval.
         let is_late = waited > self.interval + self.interval / 10;
         !self.is_stale && self.database.is_complete(is_late)
     }
@@ -218,7 +218,7 @@ impl Discovery {
             Kind::Request(member) => *member == self.me,
             Kind::Reply => false,
         };
-        // Without a reply, a member that still reaches the cluster takes the addresses over.
+        // An isolated node withholds its reply, so that a member that still reaches the cluster takes over the VIPs.
         let gives_way = hello.address.is_some() && self.is_isolated && !hello.is_isolated;
         let reply = (replies && !gives_way).then(|| Hello {
             kind: Kind::Reply,
@@ -244,7 +244,7 @@ impl Discovery {
     /// Records an ARP or NDP request received from one of this node's own MAC addresses.
     pub(super) fn own_question(&mut self, on: u32, mac: Mac) {
         let mut senders = self.interfaces.iter().filter(|(_, i)| i.link().mac == mac);
-        // The VLANs of one device cannot be told apart.
+        // VLANs of one device share a MAC address, so ignore the frame unless exactly one interface matches.
         if let (Some((&from, _)), None) = (senders.next(), senders.next())
             && let Some(interface) = self.interfaces.get_mut(&on).filter(|_| from != on)
         {
@@ -259,7 +259,7 @@ impl Discovery {
         }
     }
 
-    /// The hosts that were heard lately on an interface, and its gateways.
+    /// Returns the hosts recently seen on an interface, and the interface's gateways.
     pub(super) fn hosts(&self, on: u32, now: Duration) -> (Vec<IpAddr>, Vec<IpAddr>) {
         let of = |i: &Interface| (i.stations(now).collect(), i.link().gateways.clone());
         self.interfaces.get(&on).map(of).unwrap_or_default()
@@ -274,7 +274,7 @@ impl Discovery {
         }
     }
 
-    /// Starts a round if one is due, and applies pending changes. `is_used` says whether a subnet has Service IPs.
+    /// Starts a hello round if one is due, and applies pending changes. `is_used` says whether a subnet has Service IPs.
     pub(super) fn tick(&mut self, now: Duration, is_used: impl Fn(IpNet) -> bool) -> Vec<Output> {
         let (is_new_round, mut out) = (now >= self.next_round, Vec::new());
         self.is_stale = false;
@@ -337,7 +337,7 @@ impl Discovery {
         }
     }
 
-    /// Asks for one member in each subnet that is in use and that this node has not found: hellos may not pass between the two.
+    /// Resolves one member's IP in each VIP subnet that no local interface is known to reach, because hellos may be filtered.
     fn search(&self, turn: u64, is_used: impl Fn(IpNet) -> bool, out: &mut Vec<Output>) {
         let is_found = |net: &IpNet| self.topology.lans.values().any(|lan| lan.contains(net));
         let subnets = self.topology.subnets.keys();
@@ -361,7 +361,7 @@ impl Discovery {
         (self.database.member_count() + 1).div_ceil(MAX_BROADCASTS_PER_ROUND) as u64
     }
 
-    /// A neighbour whose last hello is older than this round has stopped.
+    /// The oldest hello round that still counts. A neighbour whose last hello is older has stopped.
     fn oldest_round(&self) -> u64 {
         self.round
             .saturating_sub(STOPPED_AFTER_PERIODS * self.period())
@@ -371,7 +371,7 @@ impl Discovery {
         self.token_offset.wrapping_add(now.as_millis() as u64)
     }
 
-    /// Asks a member whether it announces an address on an interface's LAN. `None` if its hellos do not arrive there.
+    /// Builds a hello that asks whether `member` announces the VIP. `None` if the member's hellos do not arrive on interface `on`.
     pub(super) fn ask_owner(
         &self,
         on: u32,
@@ -390,7 +390,7 @@ impl Discovery {
         })
     }
 
-    /// Whether this node must leave an address to the member with this MAC address. `None` unless just one of the two is isolated.
+    /// Whether this node must yield a VIP to the member at `mac`. `None` unless exactly one of the two has no carrier for member traffic.
     pub(super) fn gives_way_to(&self, on: u32, mac: Mac) -> Option<bool> {
         let its = self.interfaces.get(&on)?.neighbours().is_isolated(mac)?;
         (its != self.is_isolated && !self.has_stopped(on, mac)).then_some(self.is_isolated)
@@ -418,7 +418,7 @@ impl Discovery {
         told.chain(heard).map(|(mac, m)| (mac, m.clone())).collect()
     }
 
-    /// Whether the hellos from this MAC address have ceased. Then an answer in its name comes from the cache of a switch.
+    /// Whether the hellos from this MAC address have ceased. Then an ARP or NDP reply in its name comes from the cache of a switch.
     pub(super) fn has_stopped(&self, on: u32, mac: Mac) -> bool {
         let heard = self
             .interfaces

@@ -27,9 +27,9 @@ use crate::ownership::message::NodeName;
 use crate::ownership::wire::keys::Keys;
 use crate::stale::Stale;
 
-/// The maximum number of gateways of an interface that are asked for an answer.
+/// The maximum number of gateways probed on each interface.
 const MAX_GATEWAYS: usize = 2;
-/// The maximum number of ports of a bridge at which packets are steered. A chain of nftables has room for 255 devices.
+/// The maximum number of bridge ports hooked for direct forwarding. An nftables chain has room for 255 devices.
 const MAX_BRIDGE_PORTS: usize = 64;
 
 /// A hello of another member.
@@ -37,7 +37,7 @@ const MAX_BRIDGE_PORTS: usize = 64;
 pub(in crate::layer2) struct Heard {
     pub member: NodeName,
     pub mac: Mac,
-    /// The sender's control-plane report. Empty if it is an agent, or could not hold the address.
+    /// The sender's control-plane report. Empty if the sender is a node agent, or could not hold the VIP.
     pub payload: Vec<u8>,
     /// The VIP that the sender confirms it announces.
     pub announces: Option<IpAddr>,
@@ -52,7 +52,7 @@ pub(in crate::layer2) struct Hellos {
     own_address: Option<IpAddr>,
     discovery: Discovery,
     sealer: Sealer,
-    /// Link states for other members.
+    /// Encoded link-state updates waiting to be sent, with their recipients.
     updates: Vec<(NodeName, Vec<u8>)>,
     reports: History,
     lans_wanted_since: Option<Duration>,
@@ -86,7 +86,7 @@ impl Hellos {
         self.discovery.set_members(members.all().keys());
     }
 
-    /// Refreshes the sets of alive and live members from `ownership`.
+    /// Refreshes from `ownership` which members' agents are responding, and which are briefly away.
     pub(in crate::layer2) fn members_changed(&mut self, ownership: View<'_>) {
         self.discovery.set_alive(&ownership.alive());
         self.discovery.set_live(|member| ownership.is_live(member));
@@ -96,8 +96,8 @@ impl Hellos {
         self.discovery.set_steering(steering);
     }
 
-    /// Renews [`Hellos::lans`], and returns whether they changed. The first ones wait for all members: a restarted node that left one out
-    /// would reset its connections.
+    /// Recomputes [`Hellos::lans`], and returns true on a change. The first result waits for all members' link states: a restarted node
+    /// that omitted a member would reset that member's connections.
     pub(in crate::layer2) fn renew_lans(&mut self, now: Duration) -> bool {
         let waited = now.saturating_sub(*self.lans_wanted_since.get_or_insert(now));
         if self.lans.is_none() && !self.discovery.is_complete(waited) {
@@ -160,7 +160,7 @@ impl Hellos {
         self.discovery.set_isolated(down.is_some());
     }
 
-    /// Sends what is due. `is_used` says whether a subnet has Service IPs. Returns whether anything was computed.
+    /// Sends the hellos and probes that are due. `is_used` says whether a subnet has Service IPs. Returns false if no work was due.
     pub(in crate::layer2) fn tick(
         &mut self,
         lan: &mut Lan,
@@ -199,7 +199,7 @@ impl Hellos {
         self.discovery.next_wakeup().is_zero()
     }
 
-    /// Takes a frame and replies to it. `announces` says whether this node may answer for an address on this interface.
+    /// Processes a hello frame and replies to it. `announces` says whether this node may answer for a VIP on this interface.
     pub(in crate::layer2) fn receive(
         &mut self,
         (interface, frame): (u32, &[u8]),
@@ -231,7 +231,7 @@ impl Hellos {
         self.sealer.set_payload(payload);
     }
 
-    /// Asks a member whether it still announces an address there. Returns false if its hellos do not arrive on that interface.
+    /// Sends a hello asking whether `member` still announces the VIP. Returns false if the member's hellos do not arrive on the interface.
     pub(in crate::layer2) fn ask_owner(
         &mut self,
         member: &NodeName,
@@ -301,8 +301,8 @@ impl Hellos {
         self.discovery.station_heard(interface, address, now);
     }
 
-    /// Asks the gateways and the hosts that were heard lately for an answer. Returns whether one of the latter was asked: a gateway
-    /// that never spoke may be switched off.
+    /// Probes the gateways and recently seen hosts by ARP or NDP. Returns true only if a recently seen host was probed: a gateway that was
+    /// never seen may be switched off.
     pub(in crate::layer2) fn ask_hosts(
         &self,
         interface: u32,
@@ -327,12 +327,12 @@ impl Hellos {
         self.discovery.has_stopped(interface, mac)
     }
 
-    /// See [`Discovery::gives_way_to`].
+    /// Whether this node must yield a VIP to the member at `mac`. See [`Discovery::gives_way_to`].
     pub(in crate::layer2) fn gives_way_to(&self, interface: u32, mac: Mac) -> Option<bool> {
         self.discovery.gives_way_to(interface, mac)
     }
 
-    /// See [`Discovery::has_lan`].
+    /// Whether any open interface is on a LAN with VIPs or member hellos. See [`Discovery::has_lan`].
     pub(in crate::layer2) fn has_lan(&self, is_used: impl Fn(IpNet) -> bool) -> bool {
         self.discovery.has_lan(is_used)
     }
@@ -389,7 +389,7 @@ fn local(link: &Link, lan: &Lan, open: &BTreeSet<u32>) -> LocalLink {
     }
 }
 
-/// Asks for the MAC address of a host. Returns whether the question was sent.
+/// Queues an ARP or NDP request for a host. Returns false for an IPv6 host if the interface has no IPv6 source IP.
 fn resolve(lan: &mut Lan, (address, interface): Binding) -> bool {
     let own = lan.links().addresses(interface).map(|a| a.net.addr());
     let own = own.filter(IpAddr::is_ipv6).last();

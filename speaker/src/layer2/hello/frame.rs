@@ -1,7 +1,7 @@
-//! The hello frame: an Ethernet header, two octets of length, and an envelope of [`seal`](crate::ownership::wire::seal).
+//! The hello frame: an Ethernet header, two octets of length, and a payload encrypted by [`seal`](crate::ownership::wire::seal).
 //!
-//! The envelope names no receiver. No member has the empty name, so it cannot be passed off as a datagram, nor a datagram as a hello.
-//! A receiver ignores unknown kinds, and octets after the last field.
+//! The encrypted payload uses the empty receiver name, which no member has, so a hello cannot be passed off as a UDP message, or the
+//! reverse. A receiver ignores unknown kinds, and octets after the last field.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use crate::ownership::wire::codec::{DecodeError, EncodeError, Reader, Writer};
 use crate::ownership::wire::keys::{KeyId, Keys};
 use crate::ownership::wire::seal::{Header, Kind as Envelope, sender_id};
 
-/// Local Experimental EtherType 1 (IEEE 802 section 9.2). The envelope tells our frames from others that use it.
+/// Local Experimental EtherType 1 (IEEE 802 section 9.2). Authentication distinguishes hellos from other frames that use it.
 pub const ETHERTYPE: u16 = 0x88b5;
 
 const REQUEST_TO_ALL: u8 = 1;
@@ -42,14 +42,14 @@ pub struct Hello {
     pub mac: Mac,
     /// A token that the reply echoes from the request, to prove that it is not a replay.
     pub token: u64,
-    /// In a request: reply only if you announce this address here. A reply repeats it.
+    /// In a request, the receiver replies only if it announces this VIP on the LAN. A reply echoes the VIP.
     pub address: Option<IpAddr>,
     /// The interface through which the sender talks to the members has no carrier.
     pub is_isolated: bool,
 }
 
 impl Hello {
-    /// The content of the envelope.
+    /// Encodes the hello as plaintext, ready for encryption.
     pub fn encode(&self) -> Result<Vec<u8>, EncodeError> {
         let mut w = Writer::default();
         match &self.kind {
@@ -71,7 +71,7 @@ impl Hello {
         Ok(w.finish())
     }
 
-    /// Reads the content of an envelope.
+    /// Decodes a decrypted hello.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         Self::read(&mut Reader::new(bytes))
     }
@@ -104,7 +104,7 @@ pub(super) fn read_mac(r: &mut Reader<'_>) -> Result<Mac, DecodeError> {
     mac.is_unicast().then_some(mac).ok_or(wrong)
 }
 
-/// Seals this node's hellos, and opens those of all members.
+/// Encrypts this node's hellos, and authenticates and decrypts the hellos of all members.
 #[derive(Debug)]
 pub struct Sealer {
     me: NodeName,
@@ -135,17 +135,17 @@ impl Sealer {
         payload.clone_into(&mut self.payload);
     }
 
-    /// The members, including this node.
+    /// Sets the members whose hellos are accepted, including this node.
     pub fn set_members<'a>(&mut self, members: impl Iterator<Item = &'a NodeName>) {
         self.names = members.map(|n| (sender_id(n), n.clone())).collect();
     }
 
-    /// Builds a sealed hello frame. `None` if the key is unknown or a name is too long.
+    /// Builds an encrypted hello frame. `None` if the key is unknown or a name is too long.
     pub fn seal(&mut self, keys: &Keys, key: KeyId, to: Mac, hello: &Hello) -> Option<Vec<u8>> {
         self.header.counter += 1;
         let mut plain = hello.encode().ok()?;
         if !self.payload.is_empty() {
-            // `encode` leaves out the last flag if it is false, but the payload must come behind it.
+            // `encode` omits `is_isolated` if it is false, but the payload must follow that flag.
             if !hello.is_isolated {
                 plain.push(0);
             }
@@ -162,7 +162,7 @@ impl Sealer {
         Some(w.finish())
     }
 
-    /// Opens a sealed frame and returns its sender, key and hello. `None` if the frame is not a member's hello.
+    /// Decrypts a frame and returns its sender, key and hello. `None` if the frame is not a member's hello.
     pub fn open(&self, keys: &Keys, frame: &[u8]) -> Option<(NodeName, KeyId, Hello)> {
         let (from, key, hello, _) = self.open_with_payload(keys, frame)?;
         Some((from, key, hello))

@@ -1,7 +1,7 @@
 //! The hello state of one local interface: its requests in each round, the replies, and whether it is cut off. Pure.
 //!
-//! Its *peers* are the interfaces of other members that should answer here: those in one of its subnets, or else its neighbours. Only
-//! answers count, because a frame that merely arrives does not show that this node's frames arrive too. Where no hello is answered,
+//! An interface's *peers* are the interfaces of other members that should answer here: those in one of its subnets, or else its neighbours.
+//! Only answers count, because a frame that merely arrives does not show that this node's frames arrive too. Where no hello is answered,
 //! ARP and NDP stand in. They can show that a LAN is there, and never that a member is alive.
 
 use std::net::IpAddr;
@@ -18,15 +18,15 @@ use super::siblings::Siblings;
 use super::stations::Stations;
 use crate::ownership::message::NodeName;
 
-/// For how many more rounds an answer counts.
+/// For how many more hello rounds a reply counts as proof of reachability.
 const ANSWER_LIFETIME_ROUNDS: u64 = 2;
-/// How many consecutive rounds a peer must have better reachability before an interface is cut off. Longer than the lifetime of a
+/// How many consecutive hello rounds a peer must have better reachability before an interface is cut off. Longer than the lifetime of a
 /// reply that the peer received just before it was cut off itself.
 const CUT_OFF_ROUNDS: u32 = 4;
-/// Like `CUT_OFF_ROUNDS`, for an interface without a carrier. If the switch restarts, the peers need that time to say that they have
-/// lost theirs too.
+/// Like `CUT_OFF_ROUNDS`, for an interface without a carrier. If the switch restarts, the peers need that time to report their own carrier
+/// loss.
 const CUT_OFF_ROUNDS_WHILE_DOWN: u32 = 3;
-/// For how many periods a frame of another interface of this node counts.
+/// For how many broadcast periods a frame from another local interface shows that both are on one LAN.
 const SIBLING_LIFETIME_PERIODS: u64 = 3;
 
 /// The host's configuration of a LAN-facing interface.
@@ -37,7 +37,7 @@ pub(super) struct LocalLink {
     pub mac: Mac,
     /// One address in each subnet, without link-local ones.
     pub addresses: Vec<IpNet>,
-    /// Some gateways in these subnets.
+    /// Some gateways in the interface's subnets.
     pub gateways: Vec<IpAddr>,
     /// For a bridge: the indexes and names of its ports that may lead to the LAN.
     pub ports: Vec<(u32, String)>,
@@ -45,7 +45,7 @@ pub(super) struct LocalLink {
     pub is_open: bool,
 }
 
-/// The present round.
+/// The current hello round: one interval in which each interface may send a hello.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Round {
     pub number: u64,
@@ -54,7 +54,7 @@ pub(super) struct Round {
     pub now: Duration,
 }
 
-/// The requests that an interface sends in one round.
+/// The hello and the ARP or NDP requests that an interface sends in one hello round.
 #[derive(Debug, Default)]
 pub(super) struct Questions {
     pub hello: Option<(Mac, Kind)>,
@@ -65,17 +65,17 @@ pub(super) struct Questions {
 #[derive(Debug, Default)]
 pub(super) struct Interface {
     link: LocalLink,
-    /// The subnets of a spare interface that never had a cable are no LAN.
+    /// Whether the interface has ever had open sockets. The subnets of a spare, uncabled interface must not count as a LAN.
     was_open: bool,
     /// The interface has sent no request since it was opened.
     is_new: bool,
     neighbours: Neighbours,
     siblings: Siblings,
     stations: Stations,
-    /// The address of a peer and of a host that last answered ARP or NDP, each with the round.
+    /// The IP and hello round of the last ARP or NDP reply from a member (`peer_answer`) and from another host (`host_answer`).
     peer_answer: Option<(IpAddr, u64)>,
     host_answer: Option<(IpAddr, u64)>,
-    /// For how many consecutive rounds a peer has had better reachability.
+    /// For how many consecutive hello rounds another member on this LAN has had better reachability.
     behind: u32,
 }
 
@@ -93,7 +93,7 @@ impl Interface {
         &self.link
     }
 
-    /// Whether the interface was just opened and should send requests before the next round.
+    /// Whether the interface was just opened and should send a hello without waiting for the next round.
     pub(super) fn is_new(&self) -> bool {
         self.is_new && self.link.is_open
     }
@@ -159,7 +159,7 @@ impl Interface {
         for remote in all.links().filter(|remote| remote.link.mac == mac) {
             is_new |= self.neighbours.resolved(remote);
         }
-        // A member answers for all its addresses on each of its interfaces, and so on a wrong LAN too.
+        // A member answers ARP for all its IPs on each of its interfaces, and so on a wrong LAN too.
         let peers = self.peers(all);
         let is_peer = |r: &RemoteLink<'_>| peers.iter().any(|p| std::ptr::eq(p.link, r.link));
         let its = all.links().filter(|remote| remote.link.mac == mac);
@@ -192,7 +192,7 @@ impl Interface {
         subnets
     }
 
-    /// This interface's peers, including those that cannot answer now.
+    /// The other members' interfaces that are expected on this interface's LAN, including any that cannot reply now.
     pub(super) fn peers<'a>(&self, all: &'a Database) -> Vec<RemoteLink<'a>> {
         let own = self.state(Reachability::Down);
         let shares = |remote: &RemoteLink<'_>| own.shares_subnet(remote.link);
@@ -266,13 +266,13 @@ impl Interface {
         }
     }
 
-    /// Expires silent siblings and neighbours. Call once per period.
+    /// Expires the local and remote interfaces whose frames no longer arrive here. Call once per broadcast period.
     pub(super) fn age(&mut self, all: &Database, round: Round) {
         let oldest = round
             .number
             .saturating_sub(SIBLING_LIFETIME_PERIODS * round.period);
         self.siblings.age(oldest);
-        // Both reach members and not each other, so they are on different LANs now.
+        // If two interfaces both reach members but not each other, they are now on different LANs.
         let is_connected = self.last_reply(&self.peers(all)) >= Some(oldest);
         let has_moved = |(member, index): &NeighbourId| {
             let mut links = all.links();
@@ -282,7 +282,7 @@ impl Interface {
         self.neighbours.age(|m| all.is_alive(m), has_moved);
     }
 
-    /// The requests to send at the start of a round. As long as the next peer by name replies, that is one hello.
+    /// The requests to send at the start of a hello round. As long as the next peer by name replies, that is one hello.
     pub(super) fn ask(&mut self, me: &NodeName, all: &Database, round: Round) -> Questions {
         let mut questions = Questions::default();
         if !self.link.is_open {

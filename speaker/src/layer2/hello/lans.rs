@@ -1,4 +1,4 @@
-//! What the hellos and link states mean for direct forwarding and for hand-back. Pure.
+//! Derives the layer-2 paths for direct forwarding and hand-back from hellos and link states. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use super::interface::Interface;
 use super::link_state::Reachability;
 use super::topology::Topology;
 
-/// `primary` is the interface with this node's address among the members.
+/// Lists the members and subnets reachable on each local interface. `primary` is the interface with this node's member IP.
 pub(super) fn lans(
     interfaces: &BTreeMap<u32, Interface>,
     primary: Option<u32>,
@@ -35,7 +35,7 @@ pub(super) fn lans(
         }
         lan
     });
-    // The interfaces of pods come and go all the time.
+    // Exclude pod interfaces, which come and go all the time.
     let matters = |lan: &Lan| lan.is_primary || !lan.subnets.is_empty() || !lan.members.is_empty();
     Lans {
         interfaces: lans.filter(matters).collect(),
@@ -88,8 +88,8 @@ pub(super) fn neighbours(all: &Database) -> BTreeMap<IpAddr, Neighbour> {
     neighbours
 }
 
-/// The interfaces of members that take frames from this one, each member's working ones first. One that has just lost its carrier
-/// still counts: without it, its connections would be reset.
+/// The member interfaces reachable from `interface`, working ones first. An interface that has just lost its carrier is included, because
+/// dropping it would reset its connections.
 fn reached<'a>(interface: &Interface, all: &'a Database) -> Vec<RemoteLink<'a>> {
     let neighbours = interface.neighbours();
     let mut links = if neighbours.is_empty() || neighbours.any_sends_hellos() {
@@ -97,7 +97,7 @@ fn reached<'a>(interface: &Interface, all: &'a Database) -> Vec<RemoteLink<'a>> 
             .filter(|remote| neighbours.has_met(*remote))
             .collect()
     } else {
-        // ARP asks one member, who stands for all in the subnet.
+        // Without hellos, one member's ARP reply stands for all members in the subnet.
         interface.peers(all)
     };
     links.retain(|remote| !remote.link.cut_off);

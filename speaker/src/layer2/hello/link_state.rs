@@ -14,20 +14,20 @@ use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 
 /// The octets before the first link state.
 const HEADER_BYTES: usize = 18;
-/// The number of adjacencies, the [`Steering`], and the forwarding method.
+/// One octet each for the number of adjacencies, the [`Steering`], and the forwarding method.
 const TRAILER_BYTES: usize = 3;
-/// The steering version whose updates carry [`KeptFlows`].
+/// The direct forwarding version whose link-state updates carry [`KeptFlows`].
 const KEPT_FLOWS: u8 = 2;
 /// The sizes of the steering version, the `servers`, `unanswerable` and `buckets` of [`KeptFlows`], and the mask of routers.
 const MAX_REPORT_BYTES: usize = 1 + 8 + 18 + 128 + 8;
-/// The tags of a hand-back [`Report`], which follows the routers. Only `KEEPS_SOME` is followed by buckets.
+/// The tags of a hand-back [`Report`], which follows the BGP router mask. Only `KEEPS_SOME` is followed by a hash bucket bitmap.
 const ABSENT: u8 = 0;
 const STARTING: u8 = 1;
 const KEEPS_NONE: u8 = 2;
 const KEEPS_ALL: u8 = 3;
 const KEEPS_SOME: u8 = 4;
 const ADJACENCY_BYTES: usize = 14;
-/// The maximum number of subnets of one interface that others learn.
+/// The maximum number of subnets per interface reported to other members.
 pub(super) const MAX_SUBNETS: usize = 8;
 
 /// The best class of neighbour that replies on an interface. A greater value is better.
@@ -43,15 +43,15 @@ pub enum Reachability {
     Members,
 }
 
-/// Whether a member takes the packets that others steer to it.
+/// Whether a member accepts packets that other nodes send to it by direct forwarding (DSR).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Steering {
-    /// The member does not accept steered packets.
+    /// The member does not accept packets sent by direct forwarding.
     #[default]
     Unsupported,
     /// The member's proxy is starting, so its kernel keeps its previous behaviour.
     Starting,
-    /// The member accepts steered packets.
+    /// The member accepts packets sent by direct forwarding.
     Ready,
 }
 
@@ -72,21 +72,21 @@ pub struct LinkState {
     pub cut_off: bool,
 }
 
-/// An interface of an update's sender has heard one of its receiver. A receiver that has restarted does not know that any more.
+/// Two interfaces, one on an update's sender and one on its receiver, that have exchanged hellos. Reminds a restarted receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Adjacency {
     /// The index of the sender's interface.
     pub on: u32,
     /// The index of the receiver's interface.
     pub index: u32,
-    /// The MAC address of the receiver's interface. After a boot, another one may have the index.
+    /// The MAC address of the receiver's interface. After a reboot, another interface may have the index.
     pub mac: Mac,
 }
 
 /// The link states of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
-    /// Begins at a random number and rises with each change.
+    /// The version of the sender's link states. Begins at a random number and rises with each change.
     pub version: u64,
     /// The version of the receiver's link states that the sender has.
     pub ack: u64,
@@ -94,20 +94,20 @@ pub struct Update {
     pub wants_ack: bool,
     /// The sender's interfaces. Any that do not fit in a datagram are omitted.
     pub links: Vec<LinkState>,
-    /// As many adjacencies as fit after the link states.
+    /// The pairs of sender and receiver interfaces that have exchanged hellos. Any that do not fit in the datagram are omitted.
     pub adjacencies: Vec<Adjacency>,
-    /// Whether the sender takes steered packets.
+    /// Whether the sender accepts packets sent by direct forwarding.
     pub steering: Steering,
-    /// The sender's `--forwarding`. It is `Nat` if the sender cannot steer.
+    /// The sender's `--forwarding`. It is `Nat` if the sender does not support direct forwarding.
     pub forwarding: Forwarding,
-    /// The flows that the sender keeps, if its kernel has steering 2.
+    /// The flows that the sender still serves in other nodes' hash buckets. Requires version 2 of the direct forwarding rules.
     pub kept: Option<KeptFlows>,
-    /// The routers with which the sender has a BGP session, as in [`ferrolb_api::bgp::OtherNode`].
+    /// A bit mask of the routers with which the sender has a BGP session, as in [`ferrolb_api::bgp::OtherNode`].
     pub routers: u64,
 }
 
 impl LinkState {
-    /// Whether the two have a subnet in common.
+    /// Whether the two interfaces have a subnet in common.
     pub(super) fn shares_subnet(&self, other: &Self) -> bool {
         let has = |net: &IpNet| other.addresses.iter().any(|o| o.trunc() == net.trunc());
         self.addresses.iter().any(has)
@@ -257,7 +257,7 @@ impl Update {
     }
 }
 
-/// Encodes a hand-back report. If its buckets do not fit, the report claims all buckets.
+/// Encodes a hand-back report. If its bitmap of flow hash buckets does not fit, the report claims all buckets.
 fn write_hand_back(w: &mut Writer, report: Report, following_bytes: usize) {
     let has_room = w.as_slice().len() + size_of::<Buckets>() + following_bytes < MAX_OPAQUE;
     match report {

@@ -1,6 +1,6 @@
-//! Members find each other on every LAN. It decides which interfaces lead to an address's LAN, not who announces the address.
+//! The hello protocol, by which members find each other on every LAN. Decides which interfaces lead to a VIP's LAN, not who owns the VIP.
 //!
-//! On each interface that may announce, a member sends a sealed *hello* once in a *round*, and names who shall reply. Over the members'
+//! On each interface that may announce, a member sends an encrypted *hello* once in a *round*, and names who shall reply. Over the members'
 //! port, it tells all others its *link states*: the subnets of each interface, and who answers there. The terms are OSPF's (RFC 2328).
 //! docs/design/layer2.md has the rules.
 //!

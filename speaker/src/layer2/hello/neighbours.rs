@@ -1,6 +1,6 @@
-//! The interfaces of members that one interface of this node has heard. Pure.
+//! The other members' interfaces from which one local interface has received frames. Pure.
 //!
-//! Silence alone removes none: either side may be cut off, and then this table is all that says which LAN it has lost.
+//! Silence alone removes no neighbour: either side may be cut off, and then only this table records which LAN was lost.
 
 use std::collections::BTreeMap;
 
@@ -59,8 +59,8 @@ impl Neighbours {
         is_new
     }
 
-    /// This interface of a member answered ARP or NDP. Returns whether it is new here. Hellos replace this knowledge: the answer may
-    /// come from any VLAN with that MAC address.
+    /// Records an ARP or NDP reply from `remote`. Returns true for a new neighbour. Hellos take precedence, because the reply may come from
+    /// any VLAN with that MAC address.
     pub(super) fn resolved(&mut self, remote: RemoteLink<'_>) -> bool {
         if self.member_sends_hellos(remote.member) {
             return false;
@@ -102,7 +102,7 @@ impl Neighbours {
         !self.former.is_empty()
     }
 
-    /// Whether one of the two interfaces has heard the other.
+    /// Whether this interface has received a frame from `remote`, or `remote` reports the reverse.
     pub(super) fn has_met(&self, remote: RemoteLink<'_>) -> bool {
         self.contains(remote) || self.former.contains_key(&id(remote))
     }
@@ -128,7 +128,7 @@ impl Neighbours {
         self.table.contains_key(&id(remote))
     }
 
-    /// Whether the hellos of this interface arrive, or did until its member fell silent.
+    /// Whether hellos from `remote` arrive, or did until its member fell silent.
     pub(super) fn sends_hellos(&self, remote: RemoteLink<'_>) -> bool {
         self.table
             .get(&id(remote))
@@ -143,13 +143,13 @@ impl Neighbours {
         its.any(|(_, n)| n.heard.is_some())
     }
 
-    /// Whether hellos of this interface have arrived, but none since `oldest_round`.
+    /// Whether hellos from `remote` have arrived, but none since `oldest_round`.
     pub(super) fn has_stopped(&self, remote: RemoteLink<'_>, oldest_round: u64) -> bool {
         let neighbour = self.table.get(&id(remote));
         neighbour.is_some_and(|n| n.has_sent_hello && n.heard.is_none_or(|at| at < oldest_round))
     }
 
-    /// The round of the last reply from `remote`.
+    /// The hello round of the last reply from `remote`.
     pub(super) fn replied(&self, remote: RemoteLink<'_>) -> Option<u64> {
         self.table.get(&id(remote))?.replied
     }

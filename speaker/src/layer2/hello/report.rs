@@ -9,10 +9,10 @@ use crate::ownership::message::NodeName;
 use crate::problem::Problem;
 use crate::snapshot::Note;
 
-/// In how many rounds in a row something must be found before it is reported: members learn of a change one after the other.
+/// How many consecutive hello rounds a problem or note must last before it is reported: members learn of a change at different times.
 const REPORT_DELAY_ROUNDS: usize = 3;
 
-/// The problems and notes found in one round.
+/// The status problems and notes found in one hello round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::layer2) struct Report {
     pub problems: Vec<Problem>,
@@ -42,7 +42,7 @@ pub(super) fn report<'a>(
             let better = those(&|p| p.link.reachability > own);
             problems.extend(better.map(|members| Problem::CutOff { interface, members }));
         } else if is_used {
-            // Members that have never heard each other may be on ports that are meant to be isolated.
+            // Members that have never exchanged frames may be on switch ports that are meant to be isolated.
             let lost = those(&|p| p.link.reachability == own && neighbours.contains(p));
             problems.extend(lost.map(|members| Problem::SplitLan { interface, members }));
         }
@@ -57,7 +57,7 @@ fn names<'a>(members: impl Iterator<Item = &'a NodeName>) -> Option<Vec<String>>
     (!names.is_empty()).then_some(names)
 }
 
-/// The reports of the last rounds, and what lasted in them.
+/// The status reports of recent hello rounds, and the problems and notes that persisted through them.
 #[derive(Debug, Default)]
 pub(super) struct History {
     rounds: VecDeque<Report>,
@@ -65,7 +65,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Adds a round. Returns whether [`History::lasting`] has changed.
+    /// Adds one hello round's report. Returns whether [`History::lasting`] has changed.
     pub(super) fn push(&mut self, mut report: Report) -> bool {
         self.rounds.resize(REPORT_DELAY_ROUNDS, Report::default());
         self.rounds.pop_front();

@@ -1,12 +1,12 @@
-//! The other interfaces of this node that one interface has heard since it got its carrier. Pure.
+//! An interface's siblings: the other local interfaces from which it has received frames since it got its carrier. Pure.
 
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 struct Sibling {
-    /// The round of the sibling's last frame, until it expires.
+    /// The hello round in which the other local interface's last frame arrived. `None` once expired.
     heard: Option<u64>,
-    /// The round of the sibling's last hello, until it expires.
+    /// The round in which the other local interface's last hello arrived. `None` once expired.
     hello: Option<u64>,
 }
 
@@ -15,7 +15,7 @@ struct Sibling {
 pub(super) struct Siblings(BTreeMap<u32, Sibling>);
 
 impl Siblings {
-    /// Records a frame from a sibling. Returns whether the sibling was unknown or expired.
+    /// Records a frame from the local interface `index`. Returns true if that interface was unknown or expired.
     pub(super) fn heard(&mut self, index: u32, is_hello: bool, round: u64) -> bool {
         let sibling = self.0.entry(index).or_default();
         sibling.hello = is_hello.then_some(round).or(sibling.hello);

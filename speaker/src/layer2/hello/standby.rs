@@ -1,4 +1,4 @@
-//! When an interface without an address announces in place of those of this node that have the subnet. Pure.
+//! Decides when an interface without an IP announces VIPs in place of the failed local interfaces in their subnet. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ fn has_failed(first: &Interface, standby: &Interface, all: &Database, oldest_rou
     let is_gone = |peer: &RemoteLink<'_>| {
         !peer.is_up || standby.neighbours().has_stopped(*peer, oldest_round)
     };
-    // Other members get their turn first: the routes of replies may still lead to the dead interface.
+    // Let other members take the VIPs first: this node's return routes may still lead to the dead interface.
     first.is_cut_off() || first.peers(all).iter().all(is_gone)
 }
 

@@ -1,6 +1,6 @@
-//! Some hosts on one LAN that were heard a short time ago, so that their kernels will answer. Pure.
+//! A few hosts recently seen on one LAN, which are likely to answer ARP or NDP. Pure.
 //!
-//! An interface on which no member answers asks them, to find out whether it reaches anything at all.
+//! An interface on which no member answers probes these hosts, to find out whether it reaches anything at all.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ const MAX_STATIONS: usize = 4;
 /// How long a host is expected to be there after its last frame.
 const STATION_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The last hosts that were heard, the latest one last.
+/// The most recently seen LAN hosts, newest last.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stations(VecDeque<(IpAddr, Duration)>);
 

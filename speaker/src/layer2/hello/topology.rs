@@ -1,6 +1,6 @@
 //! The LAN topology derived from hellos and link states, which decides where VIPs are announced. Pure.
 //!
-//! The LAN of an address is the one on which some member has its subnet. If no member has, it may be any LAN: pools outside every
+//! The LAN of a VIP is the one on which some member has its subnet. If no member has the subnet, it may be any LAN: pools outside every
 //! node's subnet are common.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ pub(crate) struct Topology {
     pub cut_off: BTreeSet<u32>,
     /// Pairs of this node's interfaces on one LAN, the better one first.
     pub siblings: BTreeSet<(u32, u32)>,
-    /// The members, also this node, that have lost a LAN which another one has, each with the name of the interface.
+    /// The members, including this node, that are cut off from a LAN that another member reaches, each with the interface name.
     pub lost: BTreeSet<(NodeName, String)>,
     /// The members in `lost` that have no interface left in a subnet, each with the subnet.
     pub lost_subnets: BTreeSet<(NodeName, IpNet)>,
@@ -36,7 +36,7 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    /// The interfaces that announce an address in place of those in its subnet.
+    /// The standby interfaces that announce a VIP in place of the failed interfaces in its subnet.
     pub(crate) fn standbys_for(&self, address: IpAddr) -> impl Iterator<Item = u32> {
         let all = self.standbys.iter();
         all.filter_map(move |(index, net)| net.contains(&address).then_some(*index))
@@ -58,7 +58,7 @@ impl Topology {
         on.retain(|index| pairs.iter().all(|(_, worse)| worse != index));
     }
 
-    /// The members that have lost the subnet of an address, or any LAN if it is not known which is the right one.
+    /// The members that are cut off from a VIP's subnet or, if the VIP's LAN is unknown, from any allowed LAN.
     pub(crate) fn may_have_lost(
         &self,
         address: IpAddr,

@@ -6,11 +6,10 @@
 //! - its name is not that of a software interface;
 //! - the advertisements allow it.
 //!
-//! If some of these are on the address's subnet, only those announce it. If the interface on its subnet is down, none does: the
-//! others lead to other networks, unless the hellos show otherwise.
-//! If there is no such interface, all do: pools outside every node's subnet are common in routed LANs,
-//! and MetalLB announces them the same way. An IPv6 address needs an interface that has one itself, if only
-//! a link-local one: elsewhere the kernel does not speak IPv6.
+//! If some qualifying interfaces are on the VIP's subnet, only those announce it. If the interface on its subnet is down, none does: the
+//! others lead to other networks, unless the hellos show otherwise. If there is no such interface, all do: pools outside every node's
+//! subnet are common in routed LANs, and MetalLB announces them the same way. An IPv6 address needs an interface that has one itself, if
+//! only a link-local one: elsewhere the kernel does not speak IPv6.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -79,7 +78,7 @@ pub fn leads_to_lan(link: &Link, patterns: &Patterns) -> bool {
         && !patterns.excludes(&link.name)
 }
 
-/// The candidate interfaces, by index.
+/// The interfaces on which the speaker listens and sends, in index order.
 pub fn candidates<'a>(
     links: &'a HostSnapshot,
     patterns: &'a Patterns,
@@ -110,7 +109,7 @@ pub fn choose(
     usable.map(|l| l.index).collect()
 }
 
-/// Whether the kernel speaks the protocol of `addr` on an interface.
+/// Whether the IP family of `addr` is enabled on an interface.
 pub(crate) fn has_family(links: &HostSnapshot, link: &Link, addr: IpAddr) -> bool {
     let mut own = links.addresses(link.index);
     addr.is_ipv4() || own.any(|a| a.net.addr().is_ipv6())

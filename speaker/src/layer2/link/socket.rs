@@ -52,8 +52,8 @@ const IF_GREATER: u16 = 0x25;
 const DROP: libc::sock_filter = filter(0x06, 0, 0, 0);
 const ACCEPT: libc::sock_filter = filter(0x06, 0, 0, 0xffff);
 
-/// The beginning of a filter: drops what is not for this host on this interface. Binding does not do that, because the socket of a
-/// device also gets the frames that the kernel passes on to a VLAN or macvlan on top of it.
+/// The beginning of a BPF filter: drops frames that are not for this host on this interface. Binding does not do that, because the socket
+/// of a device also gets the frames that the kernel passes on to a VLAN or macvlan on top of it.
 const fn arrived_on(index: u32) -> [libc::sock_filter; 5] {
     let interface = (libc::SKF_AD_OFF + libc::SKF_AD_IFINDEX) as u32;
     let packet_type = (libc::SKF_AD_OFF + libc::SKF_AD_PKTTYPE) as u32;
@@ -61,7 +61,7 @@ const fn arrived_on(index: u32) -> [libc::sock_filter; 5] {
         filter(LOAD_WORD, 0, 0, interface),
         filter(IF_EQUAL, 0, 2, index),
         filter(LOAD_WORD, 0, 0, packet_type),
-        // The types up to this one: to this host, to all, to a group.
+        // Accept the packet types up to `PACKET_MULTICAST`: host, broadcast and multicast.
         filter(IF_GREATER, 0, 1, libc::PACKET_MULTICAST as u32),
         DROP,
     ]
@@ -86,7 +86,7 @@ pub enum SocketError {
         "no permission to answer ARP and neighbour discovery on {0}: run as root or give the process the capability CAP_NET_RAW"
     )]
     NoRight(String),
-    /// The kernel refused.
+    /// Opening the socket on the named interface failed for a reason other than permissions.
     #[error("cannot listen for ARP and neighbour discovery on {0}: {1}")]
     Io(String, io::Error),
 }
@@ -178,7 +178,7 @@ fn read<T>(fd: &OwnedFd, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Optio
     Ok(parse(untagged(frame)))
 }
 
-/// A frame without its VLAN tag. The kernel leaves that in for a VLAN interface with `reorder_hdr off`.
+/// A frame without its VLAN tag. The kernel keeps the tag for a VLAN interface with `reorder_hdr off`.
 fn untagged(frame: &mut [u8]) -> &[u8] {
     // IEEE 802.1Q and 802.1ad.
     let Some([0x81, 0x00, _, _, ..] | [0x88, 0xa8, _, _, ..]) = frame.get(ETHERTYPE_OFFSET..)

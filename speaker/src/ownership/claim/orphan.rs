@@ -1,4 +1,4 @@
-//! Rules 3 and 21: when this node may place a VIP, by its rank among the settled members, and which node gets it.
+//! Rules 3 and 21: when this node may choose a VIP's owner, by its name order among the synchronised members, and which node gets the VIP.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -8,10 +8,10 @@ use super::rules::score;
 use crate::ownership::message::NodeName;
 use crate::ownership::timers::Timers;
 
-/// Higher ranks never act, because they would all act at the same time.
+/// The last position, in member name order, that may choose VIP owners. Later members would all act at the same time.
 pub(crate) const LAST_RANK: u32 = 5;
 
-/// A VIP that needs a (new) claimant, or that another node may suit better than its claimant.
+/// A VIP that needs a new owner, or that another node may suit better than its current owner.
 #[derive(Clone, Debug)]
 pub(crate) struct Orphan {
     /// Since when some node has been able to take the VIP.
@@ -19,40 +19,39 @@ pub(crate) struct Orphan {
     /// The VIP was never claimed, or for a while no node could take it. Placing it is not a failover, so placement may wait until the
     /// nodes know of it. Otherwise the first node to learn would get all such VIPs.
     fresh: bool,
-    /// All settled members could take the VIP, so placement need not wait.
+    /// All alive members could take the VIP, so placement need not wait.
     everyone: bool,
-    /// Set if the claimant still announces the VIP: how long a better node must be available before the VIP moves.
+    /// Set if the current owner still announces the VIP: how long a better node must be available before the VIP moves.
     moves_after: Option<Duration>,
-    /// The claimant is draining, and so was every other node. The drain may end for all nodes together, so placement waits rather than
+    /// The VIP's owner is draining, and so was every other node. The drain may end for all nodes together, so placement waits rather than
     /// give every VIP to the first node that returns.
     stranded: bool,
-    /// The claimant is alive but has reset. Placement waits a moment, because the claimant settles again if the cause was a short network
-    /// break.
+    /// The VIP's owner is alive but resynchronising. Placement waits a moment, because the owner recovers quickly from a short outage.
     claimant_has_reset: bool,
 }
 
-/// The cluster state that affects when this node places a VIP.
+/// The cluster state that affects when this node chooses a VIP's owner.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outlook {
-    /// This node's rank among the settled members, lowest name first.
+    /// This node's position among the members that have synchronised VIP ownership, lowest name first.
     pub(crate) rank: u32,
-    /// Some live member is not settled.
+    /// Some alive member has not synchronised VIP ownership yet.
     pub(crate) unsettled: bool,
 }
 
-/// Which of the alive members could take an orphan.
+/// Which of the alive members could take a VIP that needs a new owner.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Availability {
     pub(crate) some: bool,
     pub(crate) everyone: bool,
     /// All alive members are draining.
     pub(crate) all_drained: bool,
-    /// The VIP's claimant is alive but unsettled.
+    /// The VIP's owner is alive but has not synchronised VIP ownership yet.
     pub(crate) claimant_has_reset: bool,
 }
 
 impl Orphan {
-    /// Creates an orphan. `fresh` means that the VIP was never claimed.
+    /// Starts tracking a VIP that needs an owner. `fresh` means that the VIP was never claimed.
     pub(crate) fn new(fresh: bool) -> Self {
         Self {
             placeable: None,
@@ -64,7 +63,7 @@ impl Orphan {
         }
     }
 
-    /// Whether the claimant still announces the VIP.
+    /// Whether the current owner still announces the VIP.
     pub(crate) fn is_owned(&self) -> bool {
         self.moves_after.is_some()
     }
@@ -87,12 +86,12 @@ impl Orphan {
         self.placeable = takers.some.then(|| self.placeable.unwrap_or(now));
     }
 
-    /// Excludes a stall of this node from the placement timer.
+    /// Excludes a pause of this process from the wait before the VIP gets a new owner.
     pub(crate) fn postpone(&mut self, stall: Duration, now: Duration) {
         self.placeable = self.placeable.map(|at| (at + stall).min(now));
     }
 
-    /// When this node may place the VIP, if ever.
+    /// When this node may choose a new owner for the VIP, if ever.
     pub(crate) fn due(&self, config: &Timers, outlook: Outlook) -> Option<Duration> {
         if outlook.rank > LAST_RANK {
             return None;
@@ -111,7 +110,7 @@ impl Orphan {
     }
 }
 
-/// The candidate with the lowest cost. Rendezvous breaks ties.
+/// The candidate node with the lowest cost for a VIP. Rendezvous hashing breaks ties.
 pub(crate) fn choose<'a, Cost: Ord + Copy>(
     addr: &IpAddr,
     candidates: &[(&'a NodeName, Cost)],

@@ -1,7 +1,7 @@
 //! Which VIPs this node answers for, and how long it continues after it became ineligible (rule 5).
 //!
-//! An owner that becomes ineligible answers until its successor speaks, so a planned move leaves no gap. It answers for the grace
-//! period while nobody has taken the VIP, and for the tail once another node has named a successor.
+//! An owner that becomes ineligible answers until its successor reports its claim, so a planned move leaves no gap. It answers for the
+//! grace period while nobody has taken the VIP, and for `Timers::tail` once another node has named a successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -37,7 +37,7 @@ impl Own {
         std::mem::take(&mut self.answering)
     }
 
-    /// Sets a deadline for a VIP that this node answers for. An earlier deadline is kept.
+    /// Sets when this node stops answering for a VIP. An earlier deadline is kept.
     pub(crate) fn limit(&mut self, addr: IpAddr, until: Duration) {
         if self.answering.contains(&addr) {
             let limit = self.limits.entry(addr).or_insert(until);
@@ -50,7 +50,7 @@ impl Own {
         self.limits.contains_key(addr)
     }
 
-    /// The VIPs whose deadline has passed.
+    /// The VIPs that this node must stop answering for, because their handover deadline has passed.
     pub(crate) fn over(&self, now: Duration) -> Vec<IpAddr> {
         self.limits
             .iter()
@@ -59,7 +59,7 @@ impl Own {
             .collect()
     }
 
-    /// The earliest deadline of any VIP.
+    /// The earliest time at which this node must stop answering for a VIP.
     pub(crate) fn next(&self) -> Option<Duration> {
         self.limits.values().min().copied()
     }

@@ -12,7 +12,7 @@ use crate::ownership::message::{ClaimEntry, NodeName};
 /// A node's claim to announce a VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The claimant.
+    /// The node that claims the VIP.
     pub node: NodeName,
     /// Later claims have higher epochs.
     pub epoch: u64,
@@ -47,13 +47,13 @@ impl Claim {
     }
 }
 
-/// The rendezvous score of a node for a VIP. The higher score wins a tie.
+/// The rendezvous hash score of a node for a VIP. The higher score wins a tie.
 pub fn score(addr: &IpAddr, node: &NodeName) -> u64 {
     hash::pair(hash::addr(addr), hash::bytes(node.as_str().as_bytes()))
 }
 
-/// Rule 1: the claimant with the better standing wins, then a confirmed claim, then the higher epoch, then the rendezvous score. The
-/// name comes last, so that no two different claims are equal. `Greater` means that `a` is the better claim.
+/// Rule 1: compares two claims to a VIP. The claimant with the better `standing` (liveness) wins, then a confirmed claim, the higher epoch,
+/// the rendezvous hash score, and finally the name. `Greater` means that `a` is the better claim.
 pub fn order<Standing: Ord>(
     addr: &IpAddr,
     a: &Claim,
@@ -68,8 +68,8 @@ pub fn order<Standing: Ord>(
         .then_with(|| a.node.cmp(&b.node))
 }
 
-/// Rule 6: higher than every epoch seen for this VIP, and rising even when all nodes lost their memory. `wall` is Unix time in
-/// milliseconds. A wrong clock does no harm.
+/// Rule 6: the epoch of a new claim. Higher than every epoch seen for this VIP, and rising even when all nodes have restarted. `wall` is
+/// Unix time in milliseconds. A wrong clock does no harm.
 pub fn next_epoch(highest: u64, wall: u64) -> u64 {
     highest.saturating_add(1).max(wall)
 }

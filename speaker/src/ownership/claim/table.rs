@@ -1,4 +1,4 @@
-//! One slot per existing VIP with its best known claim, an index by claimant, and a digest that every change updates.
+//! The best known ownership claim for each existing VIP, with an index by claimant and a digest that every change updates.
 //!
 //! Claims for VIPs that do not exist here yet are kept outside the table and the digest. Nodes learn of a new VIP at different times,
 //! and a claim that arrives first must not be lost. These claims are forgotten after a while.
@@ -22,7 +22,7 @@ pub(crate) struct Slot {
     pub(crate) highest: u64,
 }
 
-/// The claim table, with one slot for each existing VIP.
+/// The best known ownership claim for each existing VIP.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Claims {
     slots: BTreeMap<IpAddr, Slot>,
@@ -77,14 +77,14 @@ impl Claims {
         self.by_node.get(node).map_or(0, BTreeSet::len)
     }
 
-    /// Remembers that an epoch was used.
+    /// Records an epoch seen in a claim to the VIP, so that later claims exceed it.
     pub(crate) fn saw(&mut self, addr: &IpAddr, epoch: u64) {
         if let Some(slot) = self.slots.get_mut(addr) {
             slot.highest = slot.highest.max(epoch);
         }
     }
 
-    /// Puts a claim into its slot, replacing whatever was there.
+    /// Replaces or clears a VIP's ownership claim. Does nothing for an unknown VIP.
     pub(crate) fn set(&mut self, addr: IpAddr, claim: Option<Claim>) {
         let Some(slot) = self.slots.get_mut(&addr) else {
             return;
@@ -110,7 +110,7 @@ impl Claims {
         slot.claim = claim;
     }
 
-    /// Empties every slot but keeps the epochs; returns the claims.
+    /// Removes and returns all VIP claims, but keeps each VIP's highest epoch.
     pub(crate) fn drain(&mut self) -> Vec<ClaimEntry> {
         let old: Vec<ClaimEntry> = self.iter().map(|(a, c)| c.entry(*a)).collect();
         self.touched.extend(old.iter().map(|entry| entry.addr));
@@ -138,7 +138,7 @@ impl Claims {
         std::mem::take(&mut self.touched)
     }
 
-    /// Keeps a claim of a VIP that does not exist here.
+    /// Stores a claim to a VIP that this node has not learnt of yet.
     pub(crate) fn keep_early(&mut self, entry: &ClaimEntry, now: Duration) {
         let known = self.early.get(&entry.addr);
         let newer = known.is_none_or(|(old, _)| old.epoch <= entry.epoch);
@@ -151,7 +151,7 @@ impl Claims {
         self.early.retain(|_, (_, at)| *at >= before);
     }
 
-    /// Adds a VIP. Returns the claim that waited for it.
+    /// Adds a VIP. Returns any claim to the VIP that arrived earlier.
     pub(crate) fn add(&mut self, addr: IpAddr) -> Option<ClaimEntry> {
         self.slots.entry(addr).or_default();
         self.early.remove(&addr).map(|(e, _)| e)

@@ -10,20 +10,21 @@ use std::time::Duration;
 
 /// How long the kernel tries to resolve a neighbour (`mcast_solicit` times `retrans_time_ms`).
 const RESOLUTION_TIME: Duration = Duration::from_secs(3);
-/// How long after a member was heard the kernel is assumed to know its MAC address.
+/// How long after a member's last packet the kernel is assumed to know its MAC address.
 const PRESENCE_TIME: Duration = Duration::from_secs(5);
-/// For each this many frames a second of the limit, one absent member may be contacted at a time.
+/// One absent member may be contacted at a time for every this many frames per second of `--arp-rate-limit`.
 const FRAMES_PER_MEMBER: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct AbsentMembers {
-    /// When each member on the LAN was last live or heard.
+    /// When each member on the LAN was last live or sent a packet, by member IP.
     present: BTreeMap<IpAddr, Option<Duration>>,
     waiting: BTreeSet<IpAddr>,
 }
 
 impl AbsentMembers {
-    /// Chooses the absent members whose turn it is. `members`: the other members on the LAN, each with whether it is live.
+    /// Chooses the absent members that the ARP limit allows contacting now. `members`: the other members on the LAN, each with whether it
+    /// is live.
     pub(super) fn renew(
         &mut self,
         members: impl Iterator<Item = (IpAddr, bool)>,

@@ -1,6 +1,6 @@
 //! Counts and reports the datagrams that were dropped.
 //!
-//! Anybody can send anything. So log lines are limited in time for each reason, and nothing is kept for each sender that is no member.
+//! Any host can send datagrams, so log lines are rate-limited for each reason, and no state is kept per non-member sender.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,15 +11,15 @@ use crate::ownership::directory::Directory;
 use crate::ownership::message::NodeName;
 use crate::problem::{Problem, Rejected};
 
-/// How long a report stays in the status. It is made at most once a minute.
+/// How long a report of dropped datagrams stays in the status. It is made at most once a minute.
 const REPORT_LIFETIME: Duration = Duration::from_secs(120);
 
-/// The dropped datagrams.
+/// The count of rejected datagrams on the member port, and the reports about them.
 #[derive(Debug, Default)]
 pub(super) struct Drops {
     count: u64,
     limit: RateLimit<(Rejected, Option<NodeName>)>,
-    /// The last report about each member, and about one host that is no member, with its time.
+    /// The last dropped-datagram report about each member, and about one non-member host, with its time.
     reports: BTreeMap<Option<NodeName>, (Problem, Duration)>,
 }
 
@@ -67,7 +67,7 @@ impl Drops {
         self.count
     }
 
-    /// The recent reports.
+    /// The recent problems about dropped datagrams.
     pub(super) fn problems(&self, now: Duration) -> impl Iterator<Item = &Problem> {
         self.recent(now).map(|(_, problem)| problem)
     }
@@ -84,7 +84,7 @@ impl Drops {
     }
 }
 
-/// Whether this reason points to a mistake in the configuration. The others follow from every restart.
+/// Whether this reason for dropping a datagram indicates a misconfiguration. The other reasons occur at every restart.
 fn is_misconfiguration(why: Rejected) -> bool {
     match why {
         Rejected::Malformed | Rejected::Stranger | Rejected::Own | Rejected::Forged => true,

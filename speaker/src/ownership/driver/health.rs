@@ -1,4 +1,4 @@
-//! Turns what the machine knows about this node and the members into log lines and problems. It decides nothing.
+//! Turns the ownership state machine's view of this node and the members into log lines and problems. Makes no decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,19 +10,19 @@ use crate::ownership::message::{NodeName, Status};
 use crate::problem::Problem;
 use crate::snapshot;
 
-/// How long a member may be alive without being heard here before this is reported: some messages are lost on any network.
+/// How long messages to or from an alive member may be lost before this is reported: some messages are lost on any network.
 const PARTITION_REPORT_DELAY: Duration = Duration::from_secs(5);
 
 /// The membership health that was last logged or detected.
 #[derive(Debug)]
 pub(super) struct Health {
     port: u16,
-    /// The longest failover with a multiplier of 1.
+    /// The longest failover time while this node's liveness timeouts are not extended.
     failover: Duration,
     logged: BTreeMap<NodeName, Status>,
-    /// The local health multiplier that was last logged.
+    /// The last logged factor by which other members extend their liveness timeouts for this node.
     multiplier: u8,
-    /// Members that are alive and have not been heard here for a while.
+    /// Members that are alive but whose messages have not arrived for a while.
     unheard: BTreeSet<NodeName>,
     /// Members that are alive and have not received anything from this node for a while.
     missed_by: BTreeSet<NodeName>,
@@ -40,8 +40,7 @@ impl Health {
         }
     }
 
-    /// Notes which members are alive, although nothing that they send arrives here, or nothing that this node sends arrives there.
-    /// Returns whether that changed.
+    /// Records the alive members whose messages from or to this node are lost. Returns true if either set changed.
     pub(super) fn check_partitions(&mut self, machine: &Machine, now: Duration) -> bool {
         let lasts = |since: Duration| now.saturating_sub(since) >= PARTITION_REPORT_DELAY;
         let members = machine.members();
@@ -79,7 +78,7 @@ impl Health {
         }
     }
 
-    /// Logs one line when this node starts to be late often, when that gets worse, and when it is over.
+    /// Logs when this node's main loop starts to stall often, when the stalls get worse, and when they end.
     pub(super) fn log_multiplier(&mut self, machine: &Machine) {
         let before = std::mem::replace(&mut self.multiplier, machine.multiplier());
         if before == self.multiplier || (1 < self.multiplier && self.multiplier < before) {
@@ -93,8 +92,8 @@ impl Health {
         }
     }
 
-    /// The problems, in the order in which a status lists them. The datagrams of the `dropped` members arrive, so their port is open,
-    /// and why they are dropped is reported elsewhere.
+    /// The membership problems, in status order. Members in `dropped` are not reported as unreachable: their datagrams arrive, and the
+    /// reason for rejecting them is reported elsewhere.
     pub(super) fn problems(
         &self,
         machine: &Machine,

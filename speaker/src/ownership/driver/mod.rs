@@ -1,5 +1,5 @@
-//! Drives the machine with the real clock and the members' socket. It sends the machine's messages itself, and returns what concerns
-//! the announcers as an [`Update`].
+//! Drives the ownership state machine with the real clock and the members' socket. It sends the machine's messages itself, and returns the
+//! work for the announcers as an [`Update`].
 
 mod absent;
 mod drops;
@@ -29,7 +29,7 @@ use health::Health;
 use rotation::KeyRotation;
 use socket::MemberSocket;
 
-/// The current time on both clocks.
+/// The current boot time and wall-clock time.
 pub fn clock() -> Clock {
     Clock {
         now: crate::clock::now(),
@@ -42,9 +42,9 @@ pub fn clock() -> Clock {
 pub(crate) enum Received {
     /// An event for [`Ownership::step`].
     Event(Event),
-    /// A payload of another member for the rest of the node.
+    /// An opaque payload from another member, for components outside the speaker.
     Payload(NodeName, Vec<u8>),
-    /// A payload of another member for the announcers.
+    /// Another member's encoded link states (interface reports), for layer 2.
     LinkStates(NodeName, Vec<u8>),
     /// A datagram that was dropped.
     Dropped,
@@ -63,12 +63,12 @@ pub(crate) struct Ownership {
     health: Health,
     /// Datagrams accepted from members.
     received: u64,
-    /// A snapshot would differ from the last one.
+    /// The ownership status has changed since the last snapshot.
     changed: bool,
 }
 
 impl Ownership {
-    /// A node that knows no other member yet.
+    /// Creates the ownership state for a node that knows no other member yet.
     pub(crate) fn new(me: NodeName, port: u16, key: Key, timers: Timers) -> io::Result<Self> {
         let seed = u64::from_be_bytes(random::<8>()?);
         let known = BTreeSet::from([me.clone()]);
@@ -110,7 +110,7 @@ impl Ownership {
         let mut update = Update {
             reassigned: self.machine.take_touched(),
             settled_changed: self.machine.is_settled() != settled,
-            // By then, the nodes whose claims lose have stopped announcing.
+            // Wait for `tail`: by then, nodes that wrongly took this node's VIPs have stopped announcing.
             reannounce_at: refuted.then(|| clock.now + self.timers.tail),
             ..Update::default()
         };
@@ -151,7 +151,7 @@ impl Ownership {
         update
     }
 
-    /// Takes the list of members and their addresses.
+    /// Sets the members and their IPs, and rebinds the socket if this node's IP changed.
     pub(crate) fn set_members(&mut self, members: &BTreeMap<String, Option<IpAddr>>) -> Update {
         let members = Directory::new(self.members.me().clone(), members);
         if members == self.members {
@@ -217,7 +217,7 @@ impl Ownership {
         self.socket.pong().await
     }
 
-    /// Chooses the absent members whose turn it is. `needs_arp` says whether an address is on a LAN of this node.
+    /// Chooses the absent members that the ARP limit allows contacting now. `needs_arp` says whether an IP is on a LAN of this node.
     pub(crate) fn limit_arp(&mut self, limit: NonZeroU32, needs_arp: impl Fn(IpAddr) -> bool) {
         let members = self.members.all().iter().filter_map(|(name, address)| {
             Some((
@@ -251,7 +251,7 @@ impl Ownership {
         self.send(to, &Message::Opaque(payload), true);
     }
 
-    /// Sends an announcer's payload to another member.
+    /// Sends this node's encoded link states (interface reports) to another member.
     pub(crate) fn send_link_states(&mut self, to: &NodeName, payload: Vec<u8>) {
         self.socket.send(to, &Message::LinkStates(payload), true);
     }
@@ -262,7 +262,8 @@ impl Ownership {
         self.socket.begin_rotation(key);
     }
 
-    /// The work that is due about once a second: looks for members that are alive but not heard, and continues a key rotation.
+    /// The work that is due about once a second: looks for members that are alive but whose messages are lost, and continues a key
+    /// rotation.
     pub(crate) fn housekeep(&mut self) {
         let now = crate::clock::now();
         self.changed |= self.health.check_partitions(&self.machine, now);
@@ -289,7 +290,7 @@ impl Ownership {
         self.health.log_members(&self.machine, &self.members);
     }
 
-    /// A snapshot with all that ownership knows, added to the `counters` of the announcers.
+    /// Builds the status snapshot of membership and ownership, including the announcers' `counters`.
     pub(crate) fn snapshot(&self, counters: Counters) -> Snapshot {
         let (machine, now) = (&self.machine, crate::clock::now());
         let members = machine.members().into_iter().map(|m| Member {

@@ -1,4 +1,4 @@
-//! When the rotation of the members' key is over. Each member gets the new key at another time, and all hear each other all the time.
+//! Tracks a rotation of the members' shared key. Members get the new key at different times, and must keep communicating throughout.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use crate::ownership::message::NodeName;
 use crate::problem::Problem;
 
-/// How long the previous key counts after the last member has changed over: datagrams may be late.
+/// How long the previous key is accepted after the last member has switched: datagrams may be late.
 const OLD_KEY_GRACE: Duration = Duration::from_secs(30);
 /// After this time, members that still use the previous key are reported. A kubelet renews a mounted Secret within two minutes.
 const OLD_KEY_WARNING_DELAY: Duration = Duration::from_secs(180);
 
-/// A rotation that is under way.
+/// A rotation of the members' shared key that is in progress.
 #[derive(Debug)]
 pub(super) struct KeyRotation {
     began: Duration,
@@ -33,7 +33,7 @@ impl KeyRotation {
         }
     }
 
-    /// Takes the live members that still use the previous key. Returns whether that changes [`KeyRotation::problem`].
+    /// Records the live members that still use the previous key. Returns true if [`KeyRotation::problem`] changed.
     pub(super) fn update(&mut self, behind: BTreeSet<NodeName>, now: Duration) -> bool {
         let changed = self.is_overdue(now) && self.behind != behind;
         self.done = behind.is_empty().then(|| self.done.unwrap_or(now));

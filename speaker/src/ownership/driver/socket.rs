@@ -15,11 +15,11 @@ use crate::ownership::wire::session::Sessions;
 use crate::ownership::wire::transport::{Heard, Transport};
 use crate::problem::{BindFailure, Cause, Problem};
 
-/// The sockets. A node without other members opens none, and what is sent while they are closed is lost.
+/// The UDP and ICMP sockets for member traffic. A node without other members opens none. Packets sent while they are closed are lost.
 #[derive(Debug)]
 pub(super) struct MemberSocket {
     port: u16,
-    /// Only the newest key, used while there is no transport.
+    /// Only the newest member key, used while the UDP socket is not bound.
     keys: Keys,
     address: Option<IpAddr>,
     transport: Option<Transport>,
@@ -67,7 +67,7 @@ impl MemberSocket {
         }
     }
 
-    /// Opens the sockets that are not open, and returns why that failed.
+    /// Opens any closed UDP or ICMP socket. Returns a problem for each failure.
     pub(super) fn open(&mut self, members: &Directory) -> Vec<Problem> {
         self.bind(members);
         if !members.has_peers() {
@@ -176,7 +176,7 @@ impl MemberSocket {
         self.keys = Keys::new(&key);
     }
 
-    /// Sends a key notice to the members that do not use the new key yet, and returns them.
+    /// Announces the new key's ID to the members that do not use that key yet, and returns them.
     pub(super) fn continue_rotation(&mut self) -> BTreeSet<NodeName> {
         let transport = self.transport.as_mut();
         transport.map(Transport::exchange).unwrap_or_default()

@@ -34,7 +34,7 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Whether this node answers for a VIP, unless it is paused.
+    /// Whether this node answers for a VIP, disregarding any process pause.
     pub(super) fn announces(&self, addr: &IpAddr) -> bool {
         self.own.contains(addr)
     }
@@ -44,7 +44,7 @@ impl Addresses {
         self.takeovers
     }
 
-    /// Withdraws every VIP, and forgets all plans.
+    /// Withdraws every VIP, and drops all pending owner changes and votes.
     pub(super) fn restart(&mut self, out: &mut Outbox) {
         for addr in self.own.stop_all() {
             out.push(Action::Withdraw(addr));
@@ -66,7 +66,7 @@ impl Addresses {
         self.votes.requeue_all();
     }
 
-    /// Records a member's acknowledgement of a grant, or its vote.
+    /// Records a member's acknowledgement of VIPs assigned to it, or its vote for this node's claims.
     pub(super) fn acknowledged(
         &mut self,
         view: &mut View,
@@ -75,7 +75,7 @@ impl Addresses {
         seq: u64,
     ) {
         for claim in self.grants.acknowledged(by, seq) {
-            // The successor's own report of the claim is sent only once, and may be lost.
+            // Withdraw now: the new owner's own report of its claim is sent only once, and may be lost.
             if view.holds(&claim) && view.members().get(by).is_some_and(Member::candidate) {
                 self.withdraw(view, out, claim.addr);
             }
@@ -108,7 +108,7 @@ impl Addresses {
         view.request_tick();
     }
 
-    /// When the next withdrawal, placement, rebalance, grant or vote is due.
+    /// When the next VIP withdrawal, owner change, retransmission or vote request is due.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         let times = [
             self.own.next(),
@@ -120,7 +120,7 @@ impl Addresses {
         times.into_iter().flatten().min()
     }
 
-    /// Takes the decisions that are due. Returns whether VIPs are left for the next tick.
+    /// Makes the VIP ownership decisions that are due. Returns whether VIPs are left for the next tick.
     pub(super) fn tick(
         &mut self,
         view: &mut View,
@@ -161,7 +161,7 @@ impl Addresses {
         are_left
     }
 
-    /// Decides whether a VIP needs another claimant, and whether this node answers for it.
+    /// Decides whether a VIP needs another owner, and whether this node answers for it.
     fn review(
         &mut self,
         view: &mut View,
@@ -196,7 +196,7 @@ impl Addresses {
         }
     }
 
-    /// Places the orphans that are due, returns borrowed VIPs, and rebalances.
+    /// Chooses owners for the VIPs that are due, returns failed-over VIPs to recovered nodes, and rebalances.
     fn place(&mut self, view: &mut View, out: &mut Outbox, preferences: &Preferences) {
         let mut claims = Vec::new();
         let returns = self.loans.tick(view, preferences);
@@ -213,7 +213,7 @@ impl Addresses {
         self.grant(view, out, claims);
     }
 
-    /// Sends new claims to the chosen nodes. All other nodes learn of them with the next flush.
+    /// Sends new VIP claims to the chosen owners. All other nodes learn of the claims in a later batch of updates.
     fn grant(&mut self, view: &View, out: &mut Outbox, claims: Vec<ClaimEntry>) {
         let mut by_node: BTreeMap<NodeName, Vec<ClaimEntry>> = BTreeMap::new();
         for claim in claims {
@@ -224,7 +224,7 @@ impl Addresses {
         }
     }
 
-    /// Rule 30: gives some of these VIPs, which have no flows, to latecomers.
+    /// Rule 30: gives some of these VIPs, which have no flows, to members that started late.
     pub(super) fn spread(
         &mut self,
         view: &mut View,
@@ -249,7 +249,7 @@ impl Addresses {
         self.grant(view, out, claims);
     }
 
-    /// Issues the claim for a placement. Returns it if it has to be granted to another node.
+    /// Issues a VIP's claim for its chosen owner. Returns the claim if it must be sent to another node.
     fn issue(
         &mut self,
         view: &mut View,
@@ -286,7 +286,7 @@ impl Addresses {
         Some(claim.entry(addr))
     }
 
-    /// Rule 1: merges one claim received from `from`.
+    /// Rule 1: merges one VIP ownership claim received from `from`.
     pub(super) fn merge(
         &mut self,
         view: &mut View,
@@ -317,7 +317,7 @@ impl Addresses {
         }
     }
 
-    /// Puts a better claim into the table.
+    /// Replaces a VIP's claim with the better claim `new`. If this node loses the VIP, withdraws it now or after the handover.
     fn adopt(
         &mut self,
         view: &mut View,
@@ -340,7 +340,7 @@ impl Addresses {
         } else if *from == new.node {
             self.withdraw(view, out, addr);
         } else if old.is_some_and(|c| c.node == *view.me()) {
-            // The claim came from a node other than the successor. In a planned move, the successor may not answer yet.
+            // The claim came from a node other than the VIP's new owner. In a planned move, the new owner may not answer yet.
             let limited = self.own.limited(&addr);
             let moves = self.placer.contains(&addr) || balancer::is_balancing(view, from);
             if (limited || moves) && view.members().live(&new.node) {
@@ -370,8 +370,8 @@ impl Addresses {
     }
 }
 
-/// The deadline until which an owner answers while waiting for its successor. An owner that can still serve waits until the successor
-/// would be declared dead.
+/// The deadline until which a VIP's owner answers ARP and NDP while waiting for its successor. An owner that can still serve waits until
+/// the successor would be declared dead.
 fn handover_end(view: &View, successor: &NodeName, could_go_on: bool) -> Duration {
     let timers = view.timers();
     let multiplier = view.members().get(successor).map_or(1, Member::multiplier);

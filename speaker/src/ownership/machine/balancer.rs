@@ -1,7 +1,7 @@
 //! Rule 20: spreads the VIPs evenly, as long as any member asks for it (`ferrolb rebalance`).
 //!
-//! Otherwise a VIP stays where it is, because each move breaks the connections to it. So after a node has returned, it has none. The
-//! elected member moves one VIP after another (a planned move), from the nodes with the most to those with the fewest.
+//! Otherwise a VIP stays where it is, because each move breaks the connections to it. So after a node has returned, it has no VIPs. The
+//! leader moves one VIP after another (a planned move), from the nodes with the most to those with the fewest.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Balancer {
         is_active.then_some(self.next_move)
     }
 
-    /// The VIP to move now, if any. `is_busy`: an earlier grant is still under way.
+    /// The VIP to move now, if any. `is_busy`: an earlier move is still unacknowledged.
     pub(super) fn tick(
         &mut self,
         view: &View,
@@ -53,7 +53,7 @@ impl Balancer {
     }
 }
 
-/// Whether this is the member that moves VIPs to spread them evenly now.
+/// Whether `node` is the leader and any alive member requests an even spread of VIPs.
 pub(super) fn is_balancing(view: &View, node: &NodeName) -> bool {
     let asks = |m: &Member| m.status == Status::Alive && m.asks.balance;
     view.placer() == Some(node) && view.members().iter().any(|(_, m)| asks(m))

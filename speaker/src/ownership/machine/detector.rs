@@ -12,7 +12,7 @@ use crate::ownership::member::table::Member;
 use crate::ownership::member::watch::Verdict;
 use crate::ownership::message::{MAX_WATCHERS, Message, NodeName, Status};
 
-/// How many random members are asked about a silent one, in addition to its other watchers.
+/// How many random members are asked to ping a silent member, in addition to the other receivers of its heartbeats.
 const RANDOM_HELPERS: usize = 3;
 
 /// The most indirect probes that a node runs for others at one time.
@@ -22,7 +22,7 @@ const MAX_INDIRECT_PROBES: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(super) struct IndirectProbes(Vec<IndirectProbe>);
 
-/// At `until`, `asker` is told that `member` was not heard, unless it is heard before then.
+/// A ping of `member` on behalf of `asker`. Failure is reported at `until`, unless `member` responds first.
 #[derive(Clone, Debug)]
 struct IndirectProbe {
     asker: NodeName,
@@ -56,14 +56,14 @@ impl IndirectProbes {
         });
     }
 
-    /// Reports to every node that asked about `member` that it spoke.
+    /// Reports to every node that asked about `member` that the member has responded.
     pub(super) fn heard(&mut self, out: &mut Outbox, member: &NodeName) {
         for probe in self.0.extract_if(.., |p| p.member == *member) {
             answer(out, &probe.asker, member, true);
         }
     }
 
-    /// Reports the members that were not heard in time.
+    /// Ends the indirect probes that have timed out, and reports each failure to the requesting node.
     pub(super) fn expire(&mut self, out: &mut Outbox, now: Duration) {
         for probe in self.0.extract_if(.., |p| p.until <= now) {
             answer(out, &probe.asker, &probe.member, false);
@@ -87,7 +87,7 @@ fn answer(out: &mut Outbox, asker: &NodeName, member: &NodeName, heard: bool) {
     out.send(asker, Message::Answer { member, heard });
 }
 
-/// Pings a member's agent, or its kernel if the member is held and so has no agent.
+/// Pings a member's agent, or its kernel if the agent is briefly away (`Held`).
 fn ping(out: &mut Outbox, name: &NodeName, member: &Member) {
     match member.status {
         Status::Held => out.push(Action::KernelPing(name.clone())),
@@ -95,7 +95,7 @@ fn ping(out: &mut Outbox, name: &NodeName, member: &Member) {
     }
 }
 
-/// When a member has to be judged or pinged next.
+/// When the failure detector must next evaluate or ping a member.
 pub(super) fn due(view: &View) -> Option<Duration> {
     let mine = view.asks().multiplier;
     let due = |m: &Member| {
@@ -116,7 +116,7 @@ fn judge(view: &View, m: &Member, mine: u8) -> Option<Verdict> {
         .judge(view.timers(), m.multiplier_with(mine), view.now())
 }
 
-/// When a held member's time is over. Its watchers declare it dead then; the others do so only if no notice arrives.
+/// When a `Held` member, whose agent is away, is declared dead. Nodes that do not monitor it wait longer, for a death notice.
 fn hold_end(view: &View, m: &Member) -> Option<Duration> {
     (m.status == Status::Held).then(|| {
         if m.watch.is_active() {
@@ -127,7 +127,7 @@ fn hold_end(view: &View, m: &Member) -> Option<Duration> {
     })
 }
 
-/// Applies rule 7 to every member that this node watches.
+/// Rule 7: pings the silent members that this node monitors, and declares them dead when their timeouts expire.
 pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
     let (now, every) = (view.now(), view.timers().heartbeat);
     let mine = view.asks().multiplier;
@@ -172,7 +172,7 @@ pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
     }
 }
 
-/// Pings a silent member and asks its other watchers and some random members to do the same.
+/// Pings a silent member and asks the other receivers of its heartbeats and some random members to do the same.
 fn suspect(view: &mut View, out: &mut Outbox, rng: &mut Rng, node: &NodeName) {
     let others = view.peers().into_iter().filter(|n| n != node);
     let Some(m) = view.touch(node) else {
@@ -213,8 +213,8 @@ fn declare(view: &mut View, out: &mut Outbox, dead: &[NodeName]) {
     }
 }
 
-/// Rule 9: many members may be gone, or this node is cut off. It watches all members for a shortened round, instead of finding the
-/// deaths a few at a time.
+/// Rule 9: pings and monitors all members with a shortened timeout, because many may be down or this node may be cut off. Otherwise the
+/// failures would be found only a few at a time.
 fn watch_all(view: &mut View, out: &mut Outbox) {
     let from = view.now().saturating_sub(view.timers().verdict);
     let mut to = view.peers();
@@ -222,7 +222,7 @@ fn watch_all(view: &mut View, out: &mut Outbox) {
     out.send_to_each(to, Message::Ping);
 }
 
-/// Watches the members that have this node as a watcher now that others are gone.
+/// Starts monitoring the members that should send their heartbeats to this node after a membership change.
 pub(super) fn watch_assigned(view: &mut View) {
     let assigned: Vec<NodeName> = view
         .live_others()
@@ -244,7 +244,7 @@ pub(super) fn unwatch(view: &mut View, node: &NodeName) {
     }
 }
 
-/// Records a helper's report on whether it reached a suspected member.
+/// Records the report of `helper` on whether it reached a suspected member.
 pub(super) fn helper_answered(view: &mut View, helper: &NodeName, member: &NodeName, heard: bool) {
     let now = view.now();
     if let Some(m) = view.touch(member)
@@ -256,7 +256,7 @@ pub(super) fn helper_answered(view: &mut View, helper: &NodeName, member: &NodeN
     }
 }
 
-/// Records a ping reply from a member's kernel. Returns whether it replaces a heartbeat, which it does only while the member is held.
+/// Records a ping reply from a member's kernel. Returns whether the reply counts as a heartbeat: only while the member's agent is away.
 pub(super) fn kernel_answered(view: &mut View, node: &NodeName) -> bool {
     let now = view.now();
     let Some(m) = view.touch(node) else {
@@ -274,7 +274,7 @@ pub(super) fn kernel_answered(view: &mut View, node: &NodeName) -> bool {
 /// Rule 16: a member that is silent here still answers for its VIP on the LAN. So it is alive, and a packet filter or another key
 /// keeps its messages away. Its VIPs are not taken.
 pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName) {
-    // A node that hears nobody keeps asking all others. The more there are, the less often it asks each.
+    // A node that receives no messages keeps probing all members on the LAN. The more there are, the less often it probes each.
     let lan_only = view
         .members()
         .iter()
@@ -287,7 +287,7 @@ pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName)
     };
     m.watch.reset(from);
     if view.seen_on_lan(node) {
-        // The filter may concern all members, also those that others watch.
+        // A packet filter may be blocking all members, including the ones that other nodes monitor.
         watch_all(view, out);
     }
     membership::notify(view, out, node);

@@ -1,4 +1,4 @@
-//! Rule 24: the versioned lists of what each node may announce, this node's own and those that arrive.
+//! Rule 24: the versioned lists of VIPs that each node may announce, both this node's own and the received ones.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,11 +9,11 @@ use super::view::View;
 use crate::ownership::claim::rules;
 use crate::ownership::message::{ELIGIBLE_NODES, ELIGIBLE_PART, Eligible, EligibleChange, Status};
 
-/// How many absent members are sent the eligibility list again. The first by name are enough, because they place the orphans.
+/// How many absent members are sent the eligibility list again. The first by name are enough, because they choose VIP owners.
 const MAX_ABSENT_RECEIVERS: usize = 3;
 
-/// Sends this node's eligibility to some absent members, which get no changes otherwise. After a one-way failure they still hear this
-/// node, and would leave it a VIP that it has given up.
+/// Sends this node's eligibility to some absent members, which get no changes otherwise. After a one-way failure they still receive this
+/// node's messages, and would leave it a VIP that it has given up.
 pub(super) fn repeat_to_absent(view: &View, out: &mut Outbox) {
     let is_given_up = |addr| !view.is_eligible(view.me(), addr);
     if view.is_minority() && view.claims().of(view.me()).any(is_given_up) {
@@ -63,7 +63,7 @@ fn publish(view: &mut View, out: &mut Outbox, moved: Moved) {
     view.mark_changed();
 }
 
-/// Merges one received part of an eligibility list, for each node that shares the list.
+/// Merges one received part of a list of announceable VIPs, for each node that shares the list.
 pub(super) fn merge_part(view: &mut View, out: &mut Outbox, entry: &Eligible) {
     for (node, version) in entry.nodes.iter().take(ELIGIBLE_NODES) {
         if node == view.me() && view.has_own_list() {
@@ -75,7 +75,7 @@ pub(super) fn merge_part(view: &mut View, out: &mut Outbox, entry: &Eligible) {
             continue;
         }
         if view.change_list(node, |list| list.receive(*version, entry)) {
-            // Until its first list arrived, the node was assumed eligible for all its claims.
+            // Until its first eligibility list arrived, the node was assumed eligible for all the VIPs that it claims.
             view.claims_mut().touch_those_of(node);
         }
     }

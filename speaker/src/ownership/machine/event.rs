@@ -1,4 +1,4 @@
-//! The inputs of the machine and the actions that it asks for.
+//! The inputs of the ownership state machine and the actions that it asks for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::ownership::message::{Message, NodeName};
 
-/// Both clocks at one moment.
+/// The boot time and the wall-clock time at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
     /// Time since an origin that the caller chooses; never goes back. Use `CLOCK_BOOTTIME` and not `CLOCK_MONOTONIC`
@@ -20,9 +20,9 @@ pub struct Clock {
 /// VIPs that joined and left a set. None is in both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
-    /// In the set now.
+    /// The VIPs that were added to the set.
     pub added: BTreeSet<IpAddr>,
-    /// No longer in the set.
+    /// The VIPs that were removed from the set.
     pub removed: BTreeSet<IpAddr>,
 }
 
@@ -44,12 +44,12 @@ impl Moved {
 /// How much the advertisements of a VIP prefer each node. A node that is missing here has weight 0.
 pub type Weights = Arc<BTreeMap<NodeName, u32>>;
 
-/// The bit of a weight which says that the node serves, while the endpoints of another node terminate or that node has lost a LAN. A
-/// VIP moves to such a node at once.
+/// Set in a node's weight if the node can serve the VIP while another node has terminating endpoints or has lost a LAN. The VIP moves to
+/// such a node at once.
 pub const READY_ENDPOINTS_BIT: u32 = 1 << 31;
-/// The bit of a weight which says that the node does not reach the endpoints. Any node without it is better, and gets the VIP at once.
+/// Set in a node's weight if the node cannot reach the VIP's endpoints. Any node without this bit is better, and gets the VIP at once.
 pub(crate) const UNSERVED_BIT: u32 = 1 << 30;
-/// The bit of a weight which says that the node is cordoned. It ranks like a drained node.
+/// Set in a node's weight for a VIP if the node is cordoned. The node then ranks like a drained node.
 pub(crate) const CORDONED_BIT: u32 = 1 << 29;
 /// Set with [`CORDONED_BIT`] if a move would break sessions. The cordon then does not count against the VIP's current owner.
 pub(crate) const PINNED_BIT: u32 = 1 << 28;
@@ -65,7 +65,7 @@ pub struct Tally {
     pub false_deaths: u64,
 }
 
-/// An input of the machine.
+/// An input to the VIP ownership state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Time passes. Due at [`super::Machine::next_wakeup`], and only after the receive queue was emptied. All decisions are taken
@@ -84,44 +84,44 @@ pub enum Event {
     /// The kernel of this member's node answered a [`Action::KernelPing`].
     KernelAnswered(NodeName),
     /// The VIPs that this node may announce: known, with an endpoint, programmed, with an interface. Send the first set only after the
-    /// first programming pass: until then the others keep using what they knew.
+    /// first programming pass: until then other members use this node's previous set.
     Eligible(BTreeSet<IpAddr>),
     /// An incremental change to the VIPs that this node may announce. Redundant entries are allowed.
     EligibleMoved(Moved),
     /// VIPs that were created or deleted. Redundant entries are allowed.
     Addresses(Moved),
-    /// The VIPs that the previous agent of this node has left to the kernel. Send it before the first tick.
+    /// The VIPs that the previous agent of this node has left on its interfaces. Send this event before the first tick.
     Inherited(BTreeSet<IpAddr>),
     /// All nodes that exist, with or without this one.
     Known(BTreeSet<NodeName>),
-    /// How much the advertisements of these VIPs prefer each node, where that changed; `None`: they prefer none.
+    /// The changed node preference weights, by VIP. `None`: the VIP's advertisements prefer no node.
     Preferred(BTreeMap<IpAddr, Option<Weights>>),
     /// Whether this node is being drained. If so, others take its VIPs over, as far as they can.
     Drain(bool),
-    /// Whether this node was asked to have the VIPs spread evenly. As long as any member asks for it, the elected member moves them.
+    /// Whether this node was asked to have the VIPs spread evenly. As long as any member asks for it, the leader moves them.
     Balance(bool),
     /// A frame of another host arrived from the LAN. It matters only if [`super::Machine::listens`].
     Overheard,
     /// This member answered on the LAN for a VIP that it announces ([`Action::AskOwner`]).
     OwnerAnswered(NodeName),
-    /// Whether the interface for member traffic has its carrier. A machine begins with one.
+    /// Whether the interface for member traffic has its carrier. Initially true.
     Plugged(bool),
-    /// The answer to [`Action::Call`] if no host is known, so that silence proves nothing.
+    /// The answer to [`Action::Call`] if no LAN host is known to probe, so that silence proves nothing.
     Nobody,
     /// The agent is about to stop and must say goodbye. No event follows.
     Stop,
-    /// The machine manages a control-plane VIP. That VIP expires with its agent, and each move resets connections, so a late agent is not
-    /// held (rule 15) and a failover is final (rule 2).
+    /// The state machine manages a control-plane VIP. That VIP expires with its agent, and each move resets connections, so a stalled agent
+    /// does not keep the VIP (rule 15) and a failover is final (rule 2).
     FinalFailovers,
     /// Rule 11: an earlier agent on this node was a member.
     WasMember,
-    /// Rule 15: the endpoints of these VIPs changed. An absent owner cannot update its kernel, so its hold ends soon.
+    /// Rule 15: the endpoints of these VIPs changed. An owner whose agent is away cannot update its kernel, so its VIPs fail over soon.
     EndpointsChanged(BTreeSet<IpAddr>),
-    /// Rule 15: this member's rules were flushed, so its hold ends soon.
+    /// Rule 15: this member's forwarding rules were flushed. If its agent is away, its VIPs fail over soon.
     RulesFlushed(NodeName),
-    /// Rule 30: these VIPs have no flows. The next tick moves as many to latecomers as an even spread needs.
+    /// Rule 30: these VIPs have no flows. The next tick moves as many to late-starting members as an even spread needs.
     Idle(Vec<IpAddr>),
-    /// Rule 30: the current latecomers have their share of the VIPs.
+    /// Rule 30: the members that started late now have their share of the VIPs.
     SpreadComplete,
 }
 
@@ -153,7 +153,7 @@ impl Event {
     }
 }
 
-/// An action that the machine asks for.
+/// An action that the ownership state machine asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send this message to each of these nodes.
@@ -165,10 +165,9 @@ pub enum Action {
     },
     /// Send an ICMP echo request to this node's transport address; an answer is [`Event::KernelAnswered`].
     KernelPing(NodeName),
-    /// Ask on the LAN who has this VIP, which this silent member announces. An answer of that member is an [`Event::OwnerAnswered`].
+    /// Probe the LAN for this VIP, which this silent member announces. Report the member's reply as [`Event::OwnerAnswered`].
     AskOwner(NodeName, IpAddr),
-    /// Ask some hosts on the LAN for an answer, which is an [`Event::Overheard`]. If there is nobody to ask, pass in
-    /// [`Event::Nobody`].
+    /// Probe some LAN hosts by ARP or NDP, and report a reply as [`Event::Overheard`]. If no host is known, report [`Event::Nobody`].
     Call,
     /// This node answers for the VIP from now on: announce it on the LAN.
     Announce(IpAddr),

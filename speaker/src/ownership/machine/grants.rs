@@ -1,4 +1,4 @@
-//! Rule 3: a node that was given VIPs learns of it first, and is told again until it acknowledges.
+//! Rule 3: a grant notifies a node of the VIPs assigned to it. The grant is sent to that node first, and resent until acknowledged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use super::split::split;
 use super::view::View;
 use crate::ownership::message::{ClaimEntry, Message, NodeName, State};
 
-/// How often a grant is sent before the placer leaves it to the digests.
+/// How often a VIP assignment is sent to the new owner. After that, a digest mismatch in heartbeats triggers the repair.
 const MAX_GRANT_TRIES: u8 = 25;
 
-/// The grants under way, by the `seq` of the message that must be acknowledged.
+/// The VIP assignments sent to new owners, by the `seq` of the message that must be acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants(BTreeMap<u64, Grant>);
 
@@ -49,7 +49,7 @@ impl Grants {
         to: &NodeName,
         claims: Vec<ClaimEntry>,
     ) {
-        // Each part is acknowledged separately.
+        // Each datagram of a VIP assignment is acknowledged separately.
         for part in split(State {
             claims,
             ..State::default()
@@ -66,7 +66,7 @@ impl Grants {
         }
     }
 
-    /// Ends the grant that a member has acknowledged, and returns its claims.
+    /// Stops resending the VIP assignment that a member has acknowledged, and returns its claims.
     pub(super) fn acknowledged(&mut self, by: &NodeName, seq: u64) -> Vec<ClaimEntry> {
         let grants = self.0.extract_if(seq..=seq, |_, grant| grant.to == *by);
         grants.flat_map(|(_, grant)| grant.claims).collect()
@@ -76,7 +76,7 @@ impl Grants {
         self.0.values().map(|grant| grant.resend).min()
     }
 
-    /// Resends the grants that are due and still valid.
+    /// Resends the unacknowledged VIP assignments that are due and still valid.
     pub(super) fn resend(&mut self, view: &View, out: &mut Outbox) {
         self.0.retain(|seq, grant| {
             if grant.resend > view.now() {

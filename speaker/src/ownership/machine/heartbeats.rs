@@ -1,4 +1,4 @@
-//! Periodic messages: heartbeats to this node's watchers, and probes to absent nodes (rule 10).
+//! Periodic messages: heartbeats to the members that monitor this node, and probes to absent nodes (rule 10).
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use crate::ownership::member::hash::Rng;
 use crate::ownership::member::table::Member;
 use crate::ownership::message::{Heartbeat, Message, NodeName, Status};
 
-/// The maximum number of absent nodes that a settled node probes per heartbeat.
+/// The maximum number of absent nodes probed per heartbeat once this node has synchronised VIP ownership.
 const MAX_PROBES_SETTLED: usize = 16;
 
-/// The maximum number of absent nodes that an unsettled node probes per heartbeat.
+/// The maximum number of absent nodes probed per heartbeat while this node is joining.
 const MAX_PROBES_UNSETTLED: usize = 256;
 
-/// An unsettled node probes all nodes within so many heartbeats: half the time after which it would settle alone.
+/// A joining node probes all nodes within this many heartbeats: half the time after which it would proceed alone.
 const HEARTBEATS_TO_PROBE_ALL: usize = 10;
 
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl Heartbeats {
         self.next = now;
     }
 
-    /// Answers a ping. Its sender may wait for heartbeats that go to others.
+    /// Answers a ping. Also sends `Unwatch` if the sender gets no heartbeats from this node, because it may be waiting for them.
     pub(super) fn pinged(&self, out: &mut Outbox, from: &NodeName) {
         out.send(from, Message::Pong);
         if !self.watchers.contains(from) {
@@ -64,8 +64,8 @@ impl Heartbeats {
         out.send_to_each(former, Message::Unwatch);
     }
 
-    /// Sends the heartbeat and the probes, if they are due. `claims` is the digest to state. A node that `may_be_deaf` tells the dead only
-    /// that it does not hear them.
+    /// Sends the heartbeat and the probes, if due. `claims` is the digest of VIP claims. If this node may be unable to receive
+    /// (`may_be_deaf`), its probes report dead members as `Unknown`.
     pub(super) fn tick(
         &mut self,
         view: &View,
@@ -131,8 +131,8 @@ impl Heartbeats {
 
 /// The pause after a heartbeat at `wall` milliseconds since 1970: `every`, or up to a quarter less to reach a multiple of it.
 ///
-/// Members whose clocks agree then beat together. A node wakes once for its own heartbeat and for those of the others, and waking up
-/// is most of what an idle node costs. Nothing else depends on it.
+/// Members whose clocks agree then send heartbeats together. A node wakes once for its own heartbeat and for those of the others, and
+/// waking up is most of what an idle node costs. Nothing else depends on this alignment.
 fn in_step(every: Duration, wall: u64) -> Duration {
     let period = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
     let late = Duration::from_millis(wall.checked_rem(period).unwrap_or(0));

@@ -1,9 +1,9 @@
-//! Rules 11 and 28: how a node that knows nothing, or slept, learns who announces what before it takes part.
+//! Rules 11 and 28: how a node that has just started, or was paused, learns each VIP's owner before it takes part.
 //!
-//! If all nodes slept, no settled member is left to tell them. Then each says in its heartbeats which claims it had before (their digest).
-//! If all known nodes had the same, nobody has taken anything, and they continue at once. An old heartbeat proves nothing, because it
-//! may have waited in a queue. So a heartbeat counts only if its digest of the members is this node's: only a member that has heard this
-//! node since it woke knows its new incarnation. Heartbeats go to three others, so this spares clusters of up to four nodes the wait.
+//! If all nodes were paused, no member has a current ownership table. Then each says in its heartbeats which claims it had before (their
+//! digest). If all known nodes had the same, no VIP has moved, and they continue at once. An old heartbeat proves nothing, because it may
+//! have waited in a queue. So a heartbeat counts only if its digest of the members is this node's: only a member that has heard this node
+//! since it woke knows its new incarnation. Heartbeats go to three others, so this spares clusters of up to four nodes the wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,19 +14,19 @@ use super::view::View;
 use crate::ownership::member::hash::Rng;
 use crate::ownership::message::{ClaimEntry, Heartbeat, Message, NodeName, State};
 
-/// The maximum number of parts that a transfer may have.
+/// The maximum number of datagrams in one transfer of the ownership table.
 const MAX_TRANSFER_PARTS: u16 = 4096;
 
-/// How many settled members a node asks for their table at a time. More than one, because one may be asleep.
+/// How many members a joining node asks for the ownership table at a time. More than one, because a member may be paused.
 const TABLE_REQUEST_FANOUT: usize = 3;
 
 #[derive(Clone, Debug)]
 pub(super) struct Join {
-    /// `Some` while this node is unsettled.
+    /// `Some` while this node is joining and has not learnt the VIP owners.
     attempt: Option<Attempt>,
-    /// The claims from before a restart. They count again only if no table arrives.
+    /// The VIP claims from before a protocol restart. They are restored only if no member sends its ownership table.
     old_claims: Vec<ClaimEntry>,
-    /// The claims of this node's previous agent. They count even if a table arrives, but lose to every other claim of a live node.
+    /// The VIP claims of this node's previous agent. Kept even if a member sends its ownership table, but any live node's claim wins.
     inherited: Vec<ClaimEntry>,
     /// An earlier agent of this node was a member, so the others need no time to learn of it.
     was_member: bool,
@@ -37,11 +37,11 @@ struct Attempt {
     since: Duration,
     after_pause: bool,
     next_request: Duration,
-    /// The digest of the claims from before the pause, if this node was settled then.
+    /// The digest of the VIP claims from before the process pause, if this node was synchronised then.
     old_digest: Option<u64>,
-    /// The unsettled nodes that had the same claims digest before the pause.
+    /// The other rejoining nodes that had the same digest of VIP claims before the pause.
     agree: BTreeSet<NodeName>,
-    /// Incoming tables.
+    /// The partly received ownership tables, by sender.
     transfers: BTreeMap<NodeName, Transfer>,
 }
 
@@ -61,7 +61,7 @@ impl Attempt {
         }
     }
 
-    /// Whether all nodes slept and none of them has taken anything.
+    /// Whether all nodes were paused with the same VIP claims, so that no VIP has moved.
     fn all_slept(&self, view: &View) -> bool {
         let agrees = |n: &NodeName| n == view.me() || self.agree.contains(n);
         self.old_digest.is_some() && view.members().iter().all(|(n, _)| agrees(n))
@@ -94,7 +94,7 @@ impl Join {
         self.inherited.extend(addresses.into_iter().map(claim));
     }
 
-    /// Starts a new join attempt. A settled node takes its claims out of the view.
+    /// Starts rejoining the cluster. If this node was synchronised, its table of VIP claims is set aside in `old_claims`.
     pub(super) fn restart(&mut self, view: &mut View) {
         let mut attempt = Attempt::new(view.now(), true);
         if self.attempt.is_none() {
@@ -104,14 +104,14 @@ impl Join {
         self.attempt = Some(attempt);
     }
 
-    /// Restarts an unsettled node's join wait, because it could not send or receive until now.
+    /// Restarts a joining node's wait for the ownership table, because the node could not send or receive until now.
     pub(super) fn wait_again(&mut self, now: Duration) {
         if let Some(attempt) = &mut self.attempt {
             *attempt = Attempt::new(now, true);
         }
     }
 
-    /// Excludes a stall from the join wait, and drops the old claims digest, because VIPs may have moved meanwhile.
+    /// Excludes a process pause from the join timeout, and drops the old claims digest, because VIPs may have moved meanwhile.
     pub(super) fn slept(&mut self, stall: Duration, now: Duration) {
         if let Some(attempt) = &mut self.attempt {
             attempt.old_digest = None;
@@ -120,7 +120,7 @@ impl Join {
         }
     }
 
-    /// Ends the join attempt. Returns the old and inherited claims to restore.
+    /// Ends the join attempt. Returns the VIP claims to restore: from before a pause, and from the previous agent.
     pub(super) fn finish(&mut self) -> Vec<ClaimEntry> {
         self.attempt = None;
         self.old_claims.append(&mut self.inherited);
@@ -134,7 +134,7 @@ impl Join {
         old.unwrap_or_else(|| view.claims().digest())
     }
 
-    /// Notes whether another node slept too and had the same claims before.
+    /// Records whether a heartbeat's sender was also paused, and had the same VIP claims as this node.
     pub(super) fn compare(&mut self, view: &View, from: &NodeName, h: &Heartbeat) {
         let Some(attempt) = &mut self.attempt else {
             return;
@@ -147,7 +147,7 @@ impl Join {
         }
     }
 
-    /// When an unsettled node stops waiting and continues with what it has.
+    /// When a joining node stops waiting for an ownership table and proceeds with the claims that it has.
     pub(super) fn deadline(&self, view: &View) -> Option<Duration> {
         let attempt = self.attempt.as_ref()?;
         if attempt.all_slept(view) {
@@ -178,13 +178,13 @@ impl Join {
         Some(attempt.since + wait + more)
     }
 
-    /// When an unsettled node asks for a table again.
+    /// When a joining node next requests the ownership table.
     pub(super) fn request_due(&self, view: &View) -> Option<Duration> {
         let attempt = self.attempt.as_ref()?;
         settled_peers(view).next().map(|_| attempt.next_request)
     }
 
-    /// Asks some settled members for their table, if that is due.
+    /// Requests the ownership table from a few synchronised members, if a request is due.
     pub(super) fn request_table(&mut self, view: &View, out: &mut Outbox, rng: &mut Rng) {
         let is_due = self.request_due(view).is_some_and(|at| at <= view.now());
         let Some(attempt) = self.attempt.as_mut().filter(|_| is_due) else {
@@ -199,8 +199,8 @@ impl Join {
         out.send_to_each(to, Message::State(state));
     }
 
-    /// Records a part of a settled member's table, whose content is already merged. Returns true if this node waited for a table
-    /// and has a whole one now.
+    /// Records a part of a member's ownership table, whose content is already merged. Returns true if this node waited for a table and has
+    /// a whole one now.
     pub(super) fn receive_part(&mut self, from: &NodeName, state: &State) -> bool {
         let is_valid = state.part < state.parts && state.parts <= MAX_TRANSFER_PARTS;
         let Some(attempt) = self.attempt.as_mut().filter(|_| is_valid) else {
@@ -220,7 +220,7 @@ impl Join {
     }
 }
 
-/// The other settled nodes, whose table this node can request.
+/// The other synchronised nodes, whose ownership table this node can request.
 fn settled_peers(view: &View) -> impl Iterator<Item = &NodeName> {
     let names = view.members().candidates().map(|(n, _)| n);
     names.filter(|n| *n != view.me())

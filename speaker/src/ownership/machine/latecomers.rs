@@ -16,13 +16,13 @@ use crate::ownership::message::{NodeName, Status};
 pub(super) struct Latecomers {
     /// The members that have not started since this node got its first VIP. `None` before that.
     awaited: Option<BTreeSet<NodeName>>,
-    /// The awaited members that have started, and have been available ever since.
+    /// The members that started after this node got its first VIP, and have been available ever since.
     arrived: BTreeSet<NodeName>,
     last_arrival: Duration,
 }
 
 impl Latecomers {
-    /// Notes who has started. A member that returns from a death or a drain is no latecomer (rule 2).
+    /// Records the members that started late. A member that returns from a failure or a drain does not count (rule 2).
     pub(super) fn tick(&mut self, view: &View) {
         let members = view.members();
         if self.awaited.is_none() && view.claims().load(view.me()) > 0 {
@@ -40,7 +40,7 @@ impl Latecomers {
             self.arrived.insert(name);
             self.last_arrival = view.now();
         }
-        // An unsettled latecomer stays one: on a machine that still boots, an agent may be paused for a moment.
+        // Keep a late member that is resynchronising: on a machine that still boots, an agent may be paused for a moment.
         self.arrived.retain(|name| {
             members
                 .get(name)
@@ -48,17 +48,17 @@ impl Latecomers {
         });
     }
 
-    /// The time since the last latecomer arrived. `None`: there is no latecomer.
+    /// The time since the last late-starting member became available. `None`: there is no such member.
     pub(super) fn available_for(&self, view: &View) -> Option<Duration> {
         (!self.arrived.is_empty()).then(|| view.now().saturating_sub(self.last_arrival))
     }
 
-    /// Treats the latecomers that have arrived as ordinary members from now on.
+    /// Treats the late-starting members that are already available as ordinary members from now on.
     pub(super) fn forget_arrived(&mut self) {
         self.arrived.clear();
     }
 
-    /// Returns a function that chooses the latecomer to get a VIP of this node. It is valid until the loads change.
+    /// Returns a function that picks the late-starting member to take one of this node's VIPs. Valid until any node's VIP count changes.
     pub(super) fn takers<'a>(
         &'a self,
         view: &'a View,
@@ -66,7 +66,7 @@ impl Latecomers {
     ) -> impl Fn(&IpAddr) -> Option<&'a NodeName> {
         let (me, load) = (view.me(), |name: &NodeName| view.claims().load(name));
         let loads = Vec::from_iter(view.members().candidates().map(|(name, _)| load(name)));
-        // Several owners give at the same time, so each keeps an even share.
+        // Several owners give VIPs away at the same time, so each keeps an even share.
         let share = loads.iter().sum::<usize>().div_ceil(loads.len().max(1));
         let lacks = |name| self.arrived.contains(name) && load(me) > share.max(load(name) + 1);
         let lacking = Vec::from_iter(view.members().candidates().filter(|(name, _)| lacks(*name)));

@@ -1,6 +1,6 @@
-//! Rule 29, numbers that leap: incarnations, epochs and versions that no honest member can have reached. Pure.
+//! Rule 29: rejects leaps, which are incarnations, epochs and versions that no honest member can have reached. Pure.
 //!
-//! All three only grow, and each new one must exceed the last. If a number close to the maximum were accepted, it could have no
+//! These counters only grow, and each new one must exceed the last. If a number close to the maximum were accepted, it could have no
 //! successor. A node declared dead with such a number would stay dead, and a VIP claimed with it could never move.
 //!
 //! These numbers start at a wall clock and grow by one, which gives a simple bound. A clock, right or wrong, yields at most
@@ -17,7 +17,7 @@ use crate::ownership::message::{Message, NodeName};
 /// The latest accepted clock reading, in milliseconds after 1970: the year 2248.
 pub(super) const MAX_WALL_CLOCK_MS: u64 = 1 << 43;
 
-/// How long a leap is reported after it was last heard.
+/// How long an out-of-range protocol counter is reported after it was last received.
 const LEAP_REPORT_TTL: Duration = Duration::from_secs(120);
 
 /// A clock reading, limited to the range from 1 to [`MAX_WALL_CLOCK_MS`].
@@ -25,7 +25,7 @@ pub(super) fn clamp_wall(wall: u64) -> u64 {
     wall.clamp(1, MAX_WALL_CLOCK_MS)
 }
 
-/// The largest accepted number while this node's clock reads `wall` (Unix time in milliseconds).
+/// The largest accepted incarnation, epoch or version while this node's clock reads `wall` (Unix time in milliseconds).
 pub(super) fn bound(wall: u64) -> u64 {
     MAX_WALL_CLOCK_MS + clamp_wall(wall)
 }
@@ -33,11 +33,11 @@ pub(super) fn bound(wall: u64) -> u64 {
 /// The kind of counter that was out of range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leaper {
-    /// The incarnation of this node.
+    /// The incarnation number of the named node.
     Incarnation(NodeName),
     /// The epoch of a claim to this VIP.
     Epoch(IpAddr),
-    /// The version of this node's eligibility list.
+    /// The version of the named node's eligibility list.
     Eligibility(NodeName),
 }
 
@@ -54,18 +54,18 @@ impl fmt::Display for Leaper {
 /// A received counter that was rejected as out of range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leap {
-    /// The sender.
+    /// The member that sent the out-of-range counter.
     pub by: NodeName,
     /// The counter that was out of range.
     pub what: Leaper,
-    /// The value that was sent.
+    /// The out-of-range counter value that the member sent.
     pub said: u64,
     /// The largest value that would have been accepted.
     pub bound: u64,
 }
 
-/// Removes every leaping number from a message. If the sender's own incarnation leaps, the message becomes `None`, because
-/// nothing else in it can be used. Also returns the last leap found.
+/// Removes every out-of-range counter from a message, and also returns the last one found. If the sender's own incarnation is out of range,
+/// the message becomes `None`, because nothing else in it can be used.
 pub(super) fn screen(
     by: &NodeName,
     mut message: Message,
@@ -90,7 +90,7 @@ pub(super) fn screen(
         Message::Goodbye { incarnation, .. } => fits(*incarnation, &own),
         Message::State(s) => {
             let of = |node: &NodeName| Leaper::Incarnation(node.clone());
-            // This field holds the receiver's own number, so a leap here is still the sender's doing.
+            // `you` holds the receiver's incarnation, but an out-of-range value is still attributed to the sender.
             if s.you.is_some_and(|(_, said)| !fits(said, &own)) {
                 s.you = None;
             }
@@ -110,19 +110,19 @@ pub(super) fn screen(
     (taken.then_some(message), found)
 }
 
-/// The last leap of each member, while it is worth reporting.
+/// The last out-of-range protocol counter from each member, until its report expires.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leaps(BTreeMap<NodeName, (Leap, Duration)>);
 
 impl Leaps {
-    /// Records a leap. Returns true if the report changes.
+    /// Records an out-of-range protocol counter. Returns true if the status report changes.
     pub(super) fn note(&mut self, leap: Leap, now: Duration) -> bool {
         let what = leap.what.clone();
         let before = self.0.insert(leap.by.clone(), (leap, now));
         before.is_none_or(|(before, _)| before.what != what)
     }
 
-    /// Forgets leaps that were not heard again. Returns true if the report changes.
+    /// Expires the out-of-range counters that were not received again. Returns true if any expired.
     pub(super) fn forget(&mut self, now: Duration) -> bool {
         let before = self.0.len();
         self.0
@@ -130,7 +130,7 @@ impl Leaps {
         self.0.len() != before
     }
 
-    /// All leaps worth reporting, by sender.
+    /// The recently received out-of-range counters, in sender order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Leap> {
         self.0.values().map(|(leap, _)| leap)
     }

@@ -1,7 +1,7 @@
 //! Rule 2: a failover is a loan. The former owner still has the conntrack entries and affinities of the VIP's clients, so it gets the VIP
 //! back if it recovers before it is Down.
 //!
-//! Every node records every loan, so that a VIP also returns from a second borrower. Only the current owner gives a VIP back, by an
+//! Every node records every loan, so that a VIP also returns after a second failover. Only the current owner gives a VIP back, by an
 //! ordinary planned move that agents of every release understand.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,8 @@ use super::view::View;
 use crate::ownership::claim::rules::Claim;
 use crate::ownership::message::NodeName;
 
-/// A lender must be fit in this many consecutive checks, one heartbeat apart. Meanwhile it prepares hand-back to the borrower.
+/// A VIP returns to its former owner after that node passes this many consecutive checks, one heartbeat apart. Meanwhile the node prepares
+/// to forward existing connections to the interim owner.
 const MIN_FIT_CHECKS: u8 = 4;
 /// A node that got VIPs back this often within `calm` is flapping, and its next failover is final.
 const MAX_RETURNS: usize = 3;
@@ -23,20 +24,21 @@ const MAX_RETURNS: usize = 3;
 struct Loan {
     lender: NodeName,
     since: Duration,
-    /// The checks since the lender was last unfit. `None`: it has not been unfit yet; a grant can overtake the news of its cause.
+    /// How many consecutive checks found the former owner able to serve. `None`: it has not failed a check yet, because news of a VIP move
+    /// can arrive before news of its cause.
     fit_checks: Option<u8>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loans {
     open: BTreeMap<IpAddr, Loan>,
-    /// When each node got VIPs back, within `calm`.
+    /// When each node got VIPs back after a failover, within the last `Timers::calm`.
     returns: Vec<(NodeName, Duration)>,
     next_check: Duration,
 }
 
 impl Loans {
-    /// Records that the claim `new` has replaced `old`.
+    /// Tracks a VIP's change of owner, so that the VIP can return if the former owner recovers.
     pub(super) fn moved(&mut self, view: &View, vip: IpAddr, old: Option<&Claim>, new: &Claim) {
         let (now, timers) = (view.now(), view.timers());
         let returns_within = |node: &NodeName, period| {
@@ -66,13 +68,13 @@ impl Loans {
         }
     }
 
-    /// Ends the loans that have become final, and returns the VIPs that this node gives back now.
+    /// Forgets the failovers that have become final, and returns the VIPs that this node now gives back to recovered owners.
     pub(super) fn tick(&mut self, view: &View, preferences: &Preferences) -> Vec<Placement> {
         let (now, timers, mut due) = (view.now(), view.timers(), Vec::new());
         if self.open.is_empty() || now < self.next_check {
             return due;
         }
-        // The check runs with the heartbeat, which can be a quarter early.
+        // The check for recovered owners runs with the heartbeat, which can be a quarter of an interval early.
         self.next_check = now + timers.heartbeat * 3 / 4;
         let may_give = !view.is_partitioned();
         self.open.retain(|vip, loan| {
@@ -85,9 +87,9 @@ impl Loans {
             };
             let rank = |node| preferences.rank_as_owner(view, node, vip);
             let is_drained = rank(&loan.lender).is_drained() && !rank(&owner.node).is_drained();
-            // A lender that has rejoined in time may need a moment more to become eligible.
+            // A former owner that has rejoined in time may need a moment more to become eligible.
             let end = loan.since + timers.down() + timers.silence * u32::from(lender.live());
-            // A death after a planned move was not its cause.
+            // If the former owner died after a planned move, the move was no failover and is not reversed.
             let has_died_since = loan.fit_checks.is_none() && !lender.live() && !owner.provisional;
             if is_drained || has_died_since || now >= end {
                 return false;
@@ -107,7 +109,7 @@ impl Loans {
                     owned: true,
                 });
             }
-            // A move away from a fit owner was deliberate, such as a rebalance.
+            // A move away from a healthy owner was deliberate, such as a rebalance.
             loan.fit_checks.is_some() || now < loan.since + timers.grace
         });
         due

@@ -1,4 +1,5 @@
-//! Rule 27: tells the others this node's local health multiplier (Lifeguard), and knows which one they have all acknowledged.
+//! Rule 27: publishes the factor by which members extend their liveness timeouts for this node (Lifeguard's local health multiplier), and
+//! tracks their acknowledgements.
 //!
 //! A multiplier rises within an incarnation and falls only with a new one, so views of it merge in any order. After a pause that
 //! counted as a restart, this node does not know which members raised theirs meanwhile. Until it hears from a member again, it
@@ -13,15 +14,15 @@ use super::view::View;
 use crate::ownership::member::table::Member;
 use crate::ownership::message::{MAX_MULTIPLIER, Message, NodeName, State, Status};
 
-/// This node's local health multiplier, and which members have acknowledged it.
+/// This node's liveness timeout multiplier, and which members have acknowledged it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LocalHealth {
     stalls: Stalls,
-    /// The multiplier in effect for this node, if it is more than 1.
+    /// The liveness timeout multiplier in effect for this node, if it is more than 1.
     confirmed: u8,
-    /// The message that the others must acknowledge.
+    /// The sequence number of the timeout multiplier message that other members must acknowledge.
     seq: u64,
-    /// Members that have not acknowledged this node's multiplier.
+    /// Members that have not acknowledged this node's timeout multiplier.
     unconfirmed: BTreeSet<NodeName>,
     next_request: Duration,
 }
@@ -39,13 +40,13 @@ impl LocalHealth {
         let granted = if view.is_settled() {
             self.confirmed.max(1)
         } else {
-            // An unsettled node answers for nothing, so it needs no grant, only time to listen.
+            // A joining node announces no VIP, so it may use the largest timeout multiplier without acknowledgement.
             MAX_MULTIPLIER
         };
         view.members().known() <= 1 || stall <= view.timers().late * u32::from(granted)
     }
 
-    /// Sends the multiplier that this node needs, until all members that speak have acknowledged it.
+    /// Sends the liveness timeout multiplier that this node needs, until all alive members have acknowledged it.
     pub(super) fn tick(&mut self, view: &mut View, out: &mut Outbox) {
         let now = view.now();
         let has = view.asks().multiplier;
@@ -83,13 +84,13 @@ impl LocalHealth {
         }
     }
 
-    /// When this node next asks members to acknowledge its multiplier.
+    /// When this node next asks members to acknowledge its timeout multiplier.
     pub(super) fn due(&self) -> Option<Duration> {
         (!self.unconfirmed.is_empty()).then_some(self.next_request)
     }
 
-    /// Handles a message that was queued during a pause that forced a restart. Only its multipliers are still valid. Without them, two
-    /// nodes that sleep by turns would never agree on theirs.
+    /// Handles a message that was queued during a pause that forced a restart. Only its timeout multipliers are still valid. Without them,
+    /// two nodes that are paused in turn would never agree on theirs.
     pub(super) fn receive_stale(
         &mut self,
         view: &mut View,
@@ -118,7 +119,7 @@ impl LocalHealth {
         }
     }
 
-    /// Suspends this node's multiplier until a new or returning member has acknowledged it.
+    /// Suspends this node's timeout multiplier until a new or returning member has acknowledged it.
     pub(super) fn member_revived(&mut self, view: &View, node: NodeName) {
         if view.asks().multiplier > 1 && self.unconfirmed.insert(node) {
             self.confirmed = 1;

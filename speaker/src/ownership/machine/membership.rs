@@ -17,7 +17,7 @@ pub(super) fn sign_of_life(view: &mut View, out: &mut Outbox, from: &NodeName) {
     }
 }
 
-/// Sends a member its status in this node's view, so that it can refute it.
+/// Sends a member its status in this node's view, so that the member can refute a wrong status.
 pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
     let (now, gap) = (view.now(), view.timers().heartbeat / 2);
     let Some(m) = view.touch(to) else {
@@ -26,7 +26,7 @@ pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
     if !m.contact.may_notify(now, gap) {
         return;
     }
-    // The status of a member that only answers on the LAN says that its messages do not arrive.
+    // Report `Unknown` to a member that answers only on the LAN, so that it learns that its messages do not arrive.
     let status = if m.contact.is_lan_only() {
         Status::Unknown
     } else {
@@ -36,7 +36,7 @@ pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
     out.send_status(view, to, you);
 }
 
-/// Records the sender's incarnation and state from a message. `false` if that incarnation is over in this node's view.
+/// Records the sender's incarnation and state from a message. Returns false if that incarnation is outdated, stopped or declared dead.
 pub(super) fn observe(
     view: &mut View,
     out: &mut Outbox,
@@ -75,7 +75,7 @@ pub(super) fn observe(
     true
 }
 
-/// Notes whom the sender has chosen as its watchers, and exchanges tables if the digests keep differing (rule 23).
+/// Records which members monitor a heartbeat's sender, and exchanges ownership tables if the digests keep differing (rule 23).
 pub(super) fn heartbeat(view: &mut View, out: &mut Outbox, from: &NodeName, h: Heartbeat) {
     let (now, gap) = (view.now(), view.timers().transfer_gap);
     let same = h.members == view.members().digest() && h.claims == view.claims().digest();
@@ -90,7 +90,7 @@ pub(super) fn heartbeat(view: &mut View, out: &mut Outbox, from: &NodeName, h: H
     }
 }
 
-/// Answers a member's request for this node's table. An unsettled node has none.
+/// Answers a member's request for this node's ownership table. A node that is still joining sends only its own state.
 pub(super) fn table_requested(view: &mut View, out: &mut Outbox, from: &NodeName) {
     if !view.is_settled() {
         out.introduce_to(from);
@@ -165,7 +165,7 @@ pub(super) fn declare_dead(view: &mut View, node: &NodeName, incarnation: u64) {
     view.change_list(node, |list| Some(list.clear().into_iter().collect()));
 }
 
-/// Rule 8: begins the incarnation after the one that others take for dead, held or present.
+/// Rule 8: refutes a wrong status for this node by broadcasting an incarnation number above `incarnation`.
 pub(super) fn refute(view: &mut View, out: &mut Outbox, incarnation: u64) {
     view.change_me(|m| m.incarnation = incarnation.saturating_add(1));
     let until = view.now() + view.timers().suspect;
@@ -186,14 +186,14 @@ pub(super) fn ask(view: &mut View, out: &mut Outbox, new: Asks) {
     view.change_me(|m| {
         m.asks = new;
         if old.and(new) != new {
-            // Within one incarnation a node only asks for more.
+            // Requests only grow within an incarnation, so withdrawing one needs a new incarnation.
             m.incarnation = m.incarnation.saturating_add(1);
         }
     });
     out.broadcast_member(view, view.me());
 }
 
-/// Rule 15: says goodbye twice.
+/// Rule 15: notifies the alive members that this agent is stopping. Sent twice, in case one datagram is lost.
 pub(super) fn say_goodbye(view: &View, out: &mut Outbox) {
     let message = Message::Goodbye {
         incarnation: view.incarnation(),
@@ -203,7 +203,7 @@ pub(super) fn say_goodbye(view: &View, out: &mut Outbox) {
     out.send_to_each(view.peers(), message);
 }
 
-/// Starts the hold that a goodbye requests, even if the member is already held: "port unreachable" may be read before the goodbye that
+/// Lets a stopping member keep its VIPs for `hold_ms`, even if it is already `Held`: "port unreachable" may be read before the goodbye that
 /// preceded it.
 pub(super) fn goodbye(view: &mut View, from: &NodeName, incarnation: u64, hold_ms: u32) {
     let known = view.members().get(from).map(|m| (m.incarnation, m.status));
@@ -212,8 +212,8 @@ pub(super) fn goodbye(view: &mut View, from: &NodeName, incarnation: u64, hold_m
     }
 }
 
-/// Treats a closed agent port as an implied goodbye. If the agent was heard a moment ago, the refusal may be older than that, so the
-/// machine waits for the next refusal.
+/// Treats "port unreachable" as a stopped agent. If a message from the agent has just arrived, the ICMP error may be older than the
+/// message, so the state machine waits for the next error.
 pub(super) fn port_closed(view: &mut View, out: &mut Outbox, node: &NodeName) {
     let Some(m) = view.members().get(node) else {
         return;
@@ -227,7 +227,7 @@ pub(super) fn port_closed(view: &mut View, out: &mut Outbox, node: &NodeName) {
     begin_hold(view, out, node, time);
 }
 
-/// Holds a member that has not said goodbye, and notifies all members.
+/// Lets a member whose agent crashed or stalled keep its VIPs for `time`, and notifies all members.
 pub(super) fn begin_hold(view: &mut View, out: &mut Outbox, node: &NodeName, time: Duration) {
     let incarnation = view.members().get(node).map_or(0, |m| m.incarnation);
     hold(view, node, incarnation, millis(time));

@@ -4,7 +4,7 @@
 //! daemon drives it with the real network and the tests drive it with a virtual one. docs/design/protocol.md has the rules, and
 //! comments refer to them by number.
 //!
-//! Only a settled node claims, places or answers for a VIP:
+//! Only a settled node, one that has learnt the VIP owners, claims, places or answers for a VIP:
 //!
 //! ```text
 //!              ┌──── restart ─────┐
@@ -33,7 +33,7 @@
 //! - Answer an ARP request only if [`Machine::may_answer`] allows it *at that moment*. A process that was stopped must not answer
 //!   for addresses that others took meanwhile, even if the request is the first thing it sees when it wakes.
 //!
-//! Each part owns its state, reads and changes the `view`, and writes to the `outbox`. Only `protocol` knows all of them.
+//! Each submodule owns its state, reads and changes the `view`, and writes to the `outbox`. Only `protocol` knows all of them.
 //!
 //! | module | job | rules |
 //! |---|---|---|

@@ -21,7 +21,7 @@ pub(super) struct Outbox {
 
 #[derive(Clone, Debug, Default)]
 struct News {
-    /// Members whose change must be sent to everyone.
+    /// Members whose status change must be sent to everyone.
     notices: BTreeMap<NodeName, MemberEntry>,
     /// VIPs whose claim must be sent to everyone.
     claims: BTreeSet<IpAddr>,
@@ -29,13 +29,13 @@ struct News {
     corrections: BTreeMap<NodeName, BTreeSet<IpAddr>>,
     /// Nodes that must learn who this node is, what it claims and what it is eligible for.
     introductions: BTreeSet<NodeName>,
-    /// This node's change of eligibility.
+    /// The pending change to the list of VIPs that this node may announce.
     list_change: Option<EligibleChange>,
-    /// This node's whole list must be sent.
+    /// This node's whole list of eligible VIPs must be sent.
     whole_list: bool,
 }
 
-/// Actions.
+/// Actions that are emitted in the current step.
 impl Outbox {
     pub(super) fn push(&mut self, action: Action) {
         self.actions.push(action);
@@ -45,7 +45,7 @@ impl Outbox {
         self.send_to_each(vec![to.clone()], message);
     }
 
-    /// Sends nothing if there is no receiver.
+    /// Sends `message` to each node in `to`, which may be empty.
     pub(super) fn send_to_each(&mut self, to: Vec<NodeName>, message: Message) {
         if !to.is_empty() {
             self.push(Action::Send { to, message });
@@ -61,7 +61,7 @@ impl Outbox {
         self.send(to, Message::State(state));
     }
 
-    /// Sends this node's whole table (rules 11 and 23). `want` asks for the receiver's in return.
+    /// Sends this node's whole table of members and VIP claims (rules 11 and 23). `want` asks for the receiver's table in return.
     pub(super) fn send_table(&mut self, view: &View, to: &NodeName, want: bool) {
         let members = view.members();
         let known = || {
@@ -78,7 +78,7 @@ impl Outbox {
             eligible: eligible_entries(members, known()),
             ..view.blank()
         });
-        // One request is enough for all parts. It goes with the last one, which arrives when the others are there.
+        // Request the receiver's ownership table only in the last datagram, so that the receiver has merged the others first.
         if let Some(last) = parts.last_mut() {
             last.want = want;
         }
@@ -92,7 +92,7 @@ impl Outbox {
         self.seq
     }
 
-    /// Hands the actions of this step over.
+    /// Moves this step's actions into `out`.
     pub(super) fn drain_into(&mut self, out: &mut Vec<Action>) {
         out.append(&mut self.actions);
     }
@@ -132,7 +132,7 @@ impl Outbox {
         self.news.whole_list = true;
     }
 
-    /// Queues the winning claim for a member that sent a losing one.
+    /// Queues the winning VIP claim for a member that sent a losing one.
     pub(super) fn correct(&mut self, to: &NodeName, addr: IpAddr) {
         let addrs = self.news.corrections.entry(to.clone()).or_default();
         addrs.insert(addr);
@@ -142,7 +142,7 @@ impl Outbox {
         self.news.introductions.insert(node.clone());
     }
 
-    /// Queues an introduction to all known nodes, alive or not, so that they learn of a new incarnation.
+    /// Queues this node's status, claims and eligibility for all known nodes, alive or not, so that they learn of a new incarnation.
     pub(super) fn introduce_to_all(&mut self, view: &View) {
         let all = view.members().iter().map(|(n, _)| n);
         let others = all.filter(|n| *n != view.me());
@@ -175,7 +175,7 @@ impl Outbox {
         }
     }
 
-    /// Sends to the peers, and to the members that the notices are about.
+    /// Sends `state` to all alive members, and to any other member whose status it reports.
     fn send_broadcast(&mut self, view: &View, state: State) {
         if state == view.blank() {
             return;
@@ -202,7 +202,7 @@ impl Outbox {
         let mut others = Vec::new();
         for node in to {
             match view.members().get(&node) {
-                // A node that is dead in this view must learn that first, because it decides whose claims count.
+                // Notify a node that is considered dead of its status first, because the status decides whose VIP claims win.
                 Some(m) if m.status == Status::Dead => {
                     let mut state = state.clone();
                     state.you = Some((m.status, m.incarnation));
@@ -220,7 +220,7 @@ fn claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<C
     addrs.into_iter().filter_map(entry).collect()
 }
 
-/// The claims to these VIPs, or none while this node is unsettled.
+/// The claims to these VIPs, or none while this node is still joining.
 fn settled_claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<ClaimEntry> {
     if view.is_settled() {
         claims(view, addrs)

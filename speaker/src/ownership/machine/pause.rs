@@ -7,7 +7,7 @@
 //! - *Its messages.* A node that is declared dead receives a notice of it, and another one with every probe. So the node reads
 //!   its receive queue before it answers or decides anything.
 //!
-//! If both show that nothing was taken, the node continues at once. So does a node that knows no others, however long it slept.
+//! If both sources show that no VIP was taken, the node continues at once. So does a node that knows no others, however long it slept.
 //! Otherwise the pause counts as a restart (`join`).
 
 use std::time::Duration;
@@ -18,9 +18,9 @@ use crate::ownership::timers::Timers;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pause {
     last_run: Option<Duration>,
-    /// After a short pause: the queue is not read yet.
+    /// The process was briefly paused, and has not emptied its receive queue since.
     reading: bool,
-    /// After a restart: messages received before the next tick are as old as the pause.
+    /// A process pause forced a protocol restart, so messages read before the next tick may be outdated.
     stale: bool,
     /// Until this time, a notice of this node's death may still be in a queue of its own kernel.
     notice_until: Duration,
@@ -56,7 +56,7 @@ impl Pause {
         self.stale
     }
 
-    /// Whether a notice of this node's death may concern the time while it slept.
+    /// Whether a notice of this node's death may concern the time while this process was paused.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         self.reading || now < self.notice_until
     }

@@ -1,7 +1,7 @@
-//! Rule 3: which VIPs need a new claimant, when this node may place them, and on which node.
+//! Rule 3: which VIPs need a new owner, when this node may place them, and on which node.
 //!
-//! The elected member also moves a VIP to a better node while its owner announces it (rule 19). Only one member does this, with its
-//! own view of the preferences: two views would move VIPs back and forth.
+//! The leader also moves a VIP to a better node while its owner announces it (rule 19). Only one member does this, with its own view of the
+//! preferences: two views would move VIPs back and forth.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::ownership::message::{NodeName, Status};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Placer {
     orphans: BTreeMap<IpAddr, Orphan>,
-    /// Nothing is placed before this time.
+    /// This node chooses no VIP owners before this time.
     suspended_until: Duration,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Placement {
 /// Which nodes may take a VIP.
 enum Takers {
     All,
-    /// Only nodes with a higher rank.
+    /// Only nodes that rank above the VIP's current owner.
     Above(Rank),
     None,
 }
@@ -56,7 +56,7 @@ impl Placer {
         self.orphans.keys()
     }
 
-    /// A VIP needs a new claimant, or a better one after `moves_after`. `fresh`: it was never claimed.
+    /// Records that a VIP needs a new owner, or a better one after `moves_after`. `fresh`: it was never claimed.
     pub(super) fn insert(&mut self, addr: IpAddr, fresh: bool, moves_after: Option<Duration>) {
         let orphan = self.orphans.entry(addr).or_insert(Orphan::new(fresh));
         orphan.set_moves_after(moves_after);
@@ -87,8 +87,8 @@ impl Placer {
         }
     }
 
-    /// When placement resumes. A node without a carrier resumes once it knows that it reaches no member, because it can then place
-    /// VIPs only on itself, for its other LANs.
+    /// When this node resumes choosing VIP owners. A node without a carrier resumes once it knows that it reaches no member, because it can
+    /// then place VIPs only on itself, for its other LANs.
     fn resumes_at(&self, view: &View) -> Duration {
         let is_alone = || view.members().candidates().all(|(n, _)| n == view.me());
         match self.suspended_until {
@@ -97,7 +97,7 @@ impl Placer {
         }
     }
 
-    /// Records which nodes could take a VIP, if it is an orphan.
+    /// Records which nodes could take a VIP, if the VIP needs a new owner.
     pub(super) fn find_takers(&mut self, view: &View, preferences: &Preferences, addr: IpAddr) {
         if !self.contains(&addr) {
             return;
@@ -125,8 +125,8 @@ impl Placer {
         }
     }
 
-    /// All nodes may take a VIP that nobody announces, and otherwise those that are better than its claimant. If its claimant's agent
-    /// does not speak, it cannot hand the VIP over now.
+    /// Which nodes may take a VIP: all if no node announces it, and otherwise those that rank above its owner. None may while the owner's
+    /// agent is away, because that agent cannot hand the VIP over.
     fn takers(&self, view: &View, preferences: &Preferences, addr: &IpAddr) -> Takers {
         if !self.orphans.get(addr).is_some_and(Orphan::is_owned) {
             return Takers::All;
@@ -139,7 +139,7 @@ impl Placer {
         }
     }
 
-    /// When this node places the next VIP.
+    /// When this node next chooses an owner for a VIP.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         if self.orphans.is_empty() || !view.is_settled() {
             return None;
@@ -149,7 +149,7 @@ impl Placer {
         first.min().map(|at| at.max(self.resumes_at(view)))
     }
 
-    /// At most `max` VIPs that are due now, in the order in which to place them.
+    /// At most `max` VIPs that are due for a new owner, in the order in which to place them.
     pub(super) fn due_addresses(&self, view: &View, max: usize) -> Vec<IpAddr> {
         if self.orphans.is_empty() || view.now() < self.resumes_at(view) {
             return Vec::new();
@@ -159,7 +159,7 @@ impl Placer {
         let mut addrs: Vec<IpAddr> = self
             .orphans
             .iter()
-            // A VIP that awaits review may have an owner by now.
+            // Skip a VIP with unprocessed changes: it may have an owner by now.
             .filter(|(a, o)| is_due(o) && !view.is_dirty(a))
             .take(max)
             .map(|(a, _)| *a)
@@ -168,7 +168,7 @@ impl Placer {
         addrs
     }
 
-    /// Chooses the best nodes for an orphan, and among those the one with the fewest VIPs. It is no orphan afterwards.
+    /// Chooses a VIP's new owner: among the best-ranked nodes, the one with the fewest VIPs. Removes the VIP from the pending set.
     pub(super) fn place(
         &mut self,
         view: &View,
@@ -193,7 +193,7 @@ impl Placer {
 fn outlook(view: &View) -> Outlook {
     let members = view.members();
     let rank = if view.is_partitioned() {
-        // Placements by this node and by others may go unnoticed across the partition. Wait long enough to see the others' frames on
+        // VIP assignments by this node and by others may go unnoticed across the partition. Wait long enough to see the others' frames on
         // the LAN.
         let first = members.iter().find(|(_, m)| m.live());
         LAST_RANK - u32::from(first.is_some_and(|(n, _)| n == view.me()))

@@ -1,6 +1,6 @@
 //! Rules 18 and 19: which nodes are better for a VIP than others.
 //!
-//! The weights come from `ranking`. A VIP is never silent because of them: the worst node announces it if no other node can.
+//! The node weights come from `ranking`. A VIP never goes unannounced because of them: the worst node announces it if no other node can.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -35,12 +35,12 @@ impl Rank {
     }
 }
 
-/// The weights of the VIPs that have any.
+/// The node preference weights of each VIP that has any.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Preferences(BTreeMap<IpAddr, Weights>);
 
 impl Preferences {
-    /// The weights of these VIPs changed; `None`: the VIP has none.
+    /// Stores the changed node preference weights, by VIP. `None` removes a VIP's weights.
     pub(super) fn update(&mut self, view: &mut View, changed: BTreeMap<IpAddr, Option<Weights>>) {
         for (addr, weights) in changed {
             match weights {
@@ -60,7 +60,7 @@ impl Preferences {
         Rank::new(self.weight(node, addr), is_drained(view, node))
     }
 
-    /// The rank of a node that already has the VIP's sessions.
+    /// A node's rank for a VIP that it already serves. A cordon is ignored if a move would break sessions.
     pub(super) fn rank_as_owner(&self, view: &View, node: &NodeName, addr: &IpAddr) -> Rank {
         let mut weight = self.weight(node, addr);
         if weight & PINNED_BIT != 0 {
@@ -74,7 +74,7 @@ impl Preferences {
         weight.copied().unwrap_or(0)
     }
 
-    /// How long a better node must be available before this VIP moves to it. `None`: no node can be better than its claimant.
+    /// How long a better node must be available before this VIP moves to it. `None`: no node can be better than its owner.
     pub(super) fn moves_after(&self, view: &View, addr: &IpAddr) -> Option<Duration> {
         let rank = self.rank_as_owner(view, &view.claims().claim(addr)?.node, addr);
         let weights = self.get(addr).into_iter().flat_map(|all| all.values());

@@ -1,4 +1,4 @@
-//! Passes each event to the parts that it concerns, and moves this node between unsettled, settled and reading.
+//! Dispatches each event to the state machine's components, and handles this node's joins, pauses and restarts.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use crate::ownership::member::hash::{self, Rng};
 use crate::ownership::message::{Asks, Heartbeat, MAX_WATCHERS, Message, NodeName, State, Status};
 use crate::ownership::timers::Timers;
 
-/// One node's view and its decisions.
+/// One node's state machine for member liveness and VIP ownership.
 #[derive(Clone, Debug)]
 pub struct Machine {
     view: View,
@@ -41,7 +41,7 @@ pub struct Machine {
     addresses: Addresses,
     preferences: Preferences,
     latecomers: Latecomers,
-    /// VIPs without flows, which the next tick may give to latecomers.
+    /// VIPs without flows, which the next tick may give to members that started late.
     idle: Vec<IpAddr>,
     leaps: Leaps,
     false_deaths: u64,
@@ -51,8 +51,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine that has just started. `known` holds all nodes that exist; `seed` feeds its randomness. The incarnation is the
-    /// wall clock. If the clock went back since the last life, the others say so and the machine picks a higher one.
+    /// Creates the ownership state machine. `known` holds all nodes that exist; `seed` feeds its randomness. The incarnation number is the
+    /// wall clock. If the clock went back since the agent's last run, other members report this and the machine picks a higher number.
     pub fn new(
         config: Timers,
         me: NodeName,
@@ -93,7 +93,7 @@ impl Machine {
         }
         self.view.advance(clock);
         let late = self.check_pause();
-        // The tick that notices a pause comes before the queue is emptied.
+        // The tick that notices a process pause comes before the receive queue is emptied.
         if !late && matches!(event, Event::Tick) {
             self.pause.queue_is_read();
         }
@@ -113,7 +113,7 @@ impl Machine {
         self.out.drain_into(out);
     }
 
-    /// Rule 15: ends the hold of a member whose kernel no longer serves correctly.
+    /// Rule 15: brings forward the failover from a member whose agent is away and whose kernel no longer forwards correctly.
     fn shorten_hold(&mut self, node: &NodeName) {
         let until = self.view.now() + self.view.timers().declare;
         if let Some(m) = self.view.touch(node).filter(|m| m.status == Status::Held) {
@@ -201,7 +201,7 @@ impl Machine {
 
     fn tick(&mut self) {
         if self.pause.is_reading() {
-            // Nothing is decided before the queue is read, but this node may show that it is awake.
+            // After a pause, decide nothing until the receive queue is read, but keep sending heartbeats.
             self.send_heartbeat();
             return self.view.ticked(true);
         }
@@ -237,7 +237,7 @@ impl Machine {
         }
         self.local_health.tick(view, out);
         out.flush(view);
-        // After the flush: a digest must not arrive before the updates that it covers.
+        // Send the heartbeat after the flush: its digest must not arrive before the updates that the digest covers.
         self.send_heartbeat();
         self.view.ticked(work_is_left);
     }
@@ -265,15 +265,15 @@ impl Machine {
         view.claims_mut().forget_early(before);
         eligibility::repeat_to_absent(view, out);
         if !view.has_own_list() && now >= self.started + view.timers().hold {
-            // Others keep VIPs for a node that never reports what it can announce, but only as long as a hold.
+            // Other members keep this node's VIPs for it until it reports its eligibility. Limit that wait to `Timers::hold`.
             eligibility::replace_own(view, out, &BTreeSet::new());
         }
     }
 }
 
-/// The transitions of this node.
+/// This node's state transitions: pause, resume, restart and join.
 impl Machine {
-    /// Rule 12. Returns true if the loop did not run for too long to continue as if nothing had happened.
+    /// Rule 12: detects a process pause, and resumes or restarts the protocol. Returns true if there was a pause.
     fn check_pause(&mut self) -> bool {
         let stall = self.pause.ran(self.view.now());
         if stall > self.view.timers().heartbeat * 2 {
@@ -291,7 +291,7 @@ impl Machine {
         true
     }
 
-    /// Resumes after a pause too short for a failover. This node first reads its queue, and does not count other members' silence
+    /// Resumes after a pause too short for a failover. This node first reads its receive queue, and does not count other members' silence
     /// during the pause.
     fn resume(&mut self, stall: Duration) {
         let (now, timers) = (self.view.now(), self.view.timers());
@@ -304,7 +304,7 @@ impl Machine {
         self.view.request_tick();
     }
 
-    /// Withdraws all VIPs and starts a new, unsettled incarnation, because this node's view can no longer be trusted.
+    /// Withdraws all VIPs and rejoins with a new incarnation number, because this node's view can no longer be trusted.
     fn restart(&mut self) {
         self.pause.restart();
         self.join.restart(&mut self.view);
@@ -315,7 +315,7 @@ impl Machine {
         self.heartbeats.make_due(self.view.now());
     }
 
-    /// When an unsettled node settles without a table. It does not while it cannot receive or cannot send.
+    /// When a joining node proceeds without another member's ownership table. Deferred while the node cannot receive or send.
     fn join_deadline(&self) -> Option<Duration> {
         let at = self.join.deadline(&self.view);
         let at = at.filter(|_| !self.cannot_receive())?;
@@ -323,7 +323,7 @@ impl Machine {
         Some(failed_until.map_or(at, |until| at.max(until)))
     }
 
-    /// Marks this node as settled, restores its old claims and notifies its peers.
+    /// Completes this node's join, restores its old VIP claims and notifies its peers.
     fn settle(&mut self) {
         let (view, out) = (&mut self.view, &mut self.out);
         view.settle();
@@ -337,7 +337,7 @@ impl Machine {
     }
 }
 
-/// Messages. Replies that need no decision are sent at once; decisions wait for the tick.
+/// Handling of received messages. Replies that need no decision are sent at once; decisions wait for the tick.
 impl Machine {
     fn receive(&mut self, from: &NodeName, message: Message) {
         let (view, out) = (&mut self.view, &mut self.out);
@@ -423,7 +423,7 @@ impl Machine {
             out.send(from, Message::Ack { seq: s.seq });
         }
         if s.full && s.settled && self.join.receive_part(from, s) {
-            // The member sent its table because it hears this node. The table has each member's multiplier.
+            // The member sent its ownership table, so this node's messages arrive. The table includes each member's timeout multiplier.
             self.send_check = SendCheck::default();
             for (_, m) in view.touch_all() {
                 m.contact.learned_multiplier();
@@ -435,8 +435,8 @@ impl Machine {
         }
     }
 
-    /// Handles this node's status in another member's view. Refutes the status (rule 8) if it reports the current incarnation as dead
-    /// or held, or names a later incarnation.
+    /// Handles this node's status in another member's view. Refutes the status (rule 8) if it reports the current incarnation as `Dead` or
+    /// `Held`, or names a later incarnation.
     fn receive_own_status(&mut self, from: &NodeName, status: Status, incarnation: u64) {
         let (now, silence) = (self.view.now(), self.view.timers().silence);
         if status == Status::Unknown
@@ -486,12 +486,12 @@ impl Machine {
 
 /// Rule 30: spreading VIPs to members that have started late.
 impl Machine {
-    /// The time since the last latecomer arrived. `None`: there is no latecomer.
+    /// The time since the last late-starting member became available. `None`: there is no such member.
     pub(crate) fn latecomers_available_for(&self) -> Option<Duration> {
         self.latecomers.available_for(&self.view)
     }
 
-    /// The VIPs of this node that could move to a latecomer.
+    /// The VIPs of this node that could move to a member that started late.
     pub(crate) fn surplus(&self) -> impl Iterator<Item = IpAddr> {
         let taker = self.latecomers.takers(&self.view, &self.preferences);
         let own = self.view.claims().of(self.me()).copied();
@@ -499,26 +499,25 @@ impl Machine {
     }
 }
 
-/// Queries.
+/// Queries about members and VIP owners.
 impl Machine {
     /// Whether to answer an ARP request (or a neighbour solicitation) for `addr` that arrives now (rule 12).
     pub fn may_answer(&self, addr: &IpAddr, now: Duration) -> bool {
         self.on_time(now) && self.announces(addr)
     }
 
-    /// Whether the loop ran recently and this node takes part. `false` from a pause until everything that arrived meanwhile was
-    /// read; if the pause counts as a restart, until the resync is over.
+    /// Whether the main loop ran recently and this node takes part in VIP ownership. After a process pause, false until all queued messages
+    /// are read or, if the pause counts as a restart, until the resync is over.
     pub fn on_time(&self, now: Duration) -> bool {
         self.is_settled() && self.pause.is_on_time(self.view.timers(), now)
     }
 
-    /// Whether this node answers for a VIP, unless it is paused.
+    /// Whether this node announces the VIP, disregarding any process pause.
     pub fn announces(&self, addr: &IpAddr) -> bool {
         self.addresses.announces(addr)
     }
 
-    /// Whether this node gives a VIP up to a member that it does not hear. It does if no majority has confirmed that the VIP is its
-    /// own, and none is on its side now.
+    /// Whether this node would yield the VIP to an unreachable member: no majority has confirmed its claim, and it reaches no majority now.
     pub fn yields(&self, addr: &IpAddr) -> bool {
         let own = self.owner(addr).filter(|c| c.node == *self.me());
         !self.live_majority() && own.is_some_and(|c| c.provisional)
@@ -541,8 +540,8 @@ impl Machine {
         })
     }
 
-    /// The VIPs for which the answer of [`Machine::announcer`] may have changed since the last call. This does not include that this
-    /// node itself starts or stops, which [`Action::Announce`] and [`Action::Withdraw`] report.
+    /// The VIPs for which [`Machine::announcer`] may have changed since the last call. Excludes this node's own starts and stops, which
+    /// [`Action::Announce`] and [`Action::Withdraw`] report.
     pub fn take_touched(&mut self) -> BTreeSet<IpAddr> {
         self.view.claims_mut().take_touched()
     }
@@ -558,7 +557,7 @@ impl Machine {
         self.view.claims().addresses()
     }
 
-    /// The preferences of a VIP, as they were last given.
+    /// The node preference weights last set for a VIP.
     pub fn weights(&self, addr: &IpAddr) -> Option<&Weights> {
         self.preferences.get(addr)
     }
@@ -569,8 +568,8 @@ impl Machine {
         self.view.members().views(recently)
     }
 
-    /// Whether this member takes part in this node's decisions: it speaks, or it said goodbye a short time ago and its kernel may
-    /// still answer for its VIPs.
+    /// Whether this member takes part in this node's decisions: its messages arrive, or its agent has just stopped and its kernel may still
+    /// answer for its VIPs.
     pub fn hears_from(&self, node: &NodeName) -> bool {
         let is_recent = |until| self.view.now() < until + self.view.timers().hold;
         let member = self.view.members().get(node);
@@ -593,22 +592,22 @@ impl Machine {
         others.filter_map(|(name, m)| (m.status == Status::Alive && m.speaks()).then_some(name))
     }
 
-    /// Whether this member is alive or held.
+    /// Whether the member's agent is responding or only briefly away.
     pub(crate) fn is_live(&self, node: &NodeName) -> bool {
         self.view.members().live(node)
     }
 
-    /// The settled live member with the lowest name. It places VIPs and may serve as the elected member for other work.
+    /// The leader, which chooses VIP owners: the live member with the lowest name among those that have learnt the current owners.
     pub fn placer(&self) -> Option<&NodeName> {
         self.view.placer()
     }
 
-    /// Whether this node hears more than half of the known nodes, itself and held ones included.
+    /// Whether this node reaches more than half of the known nodes, counting itself and nodes whose agents are briefly away.
     pub fn live_majority(&self) -> bool {
         self.view.hears_majority()
     }
 
-    /// Whether this node hears fewer than half of the known nodes, itself included.
+    /// Whether this node reaches fewer than half of the known nodes, itself included.
     pub fn is_minority(&self) -> bool {
         self.view.is_minority()
     }
@@ -618,12 +617,12 @@ impl Machine {
         self.view.me()
     }
 
-    /// Whether this node knows the other nodes' claims (rule 11). An unsettled node announces nothing and places nothing.
+    /// Whether this node has learnt the other nodes' VIP claims (rule 11). Until then it announces no VIP and chooses no owner.
     pub fn is_settled(&self) -> bool {
         self.view.is_settled()
     }
 
-    /// Whether this node knows what it may announce, and has taken up the VIPs that are its own.
+    /// Whether this node knows which VIPs it may announce, and has begun announcing the ones that it owns.
     pub(crate) fn has_started(&self) -> bool {
         self.is_settled() && self.view.has_own_list() && !self.view.needs_tick()
     }
@@ -638,17 +637,17 @@ impl Machine {
         self.view.asks().balance
     }
 
-    /// The multiplier that this node asks the others to apply to their timers for it: 1 unless it is often late.
+    /// The factor by which other members should extend their liveness timeouts for this node: 1 unless this node often runs late.
     pub fn multiplier(&self) -> u8 {
         self.view.asks().multiplier
     }
 
-    /// Whether nothing arrives at this node (rule 13).
+    /// Whether this node has detected that it receives no network traffic (rule 13).
     pub fn cannot_receive(&self) -> bool {
         self.receive_check.has_failed()
     }
 
-    /// Whether the others do not hear this node (rule 14).
+    /// Whether this node has detected that its messages do not reach other members (rule 14).
     pub fn cannot_send(&self) -> bool {
         self.send_check.failed_until(&self.view).is_some()
     }
@@ -658,7 +657,7 @@ impl Machine {
         self.receive_check.silence(now) >= self.view.timers().heartbeat
     }
 
-    /// Numbers from others that were refused recently because nobody could ever exceed them.
+    /// Protocol counters from other members that were recently rejected as too high to ever be superseded.
     pub fn leaps(&self) -> impl Iterator<Item = &Leap> {
         self.leaps.iter()
     }

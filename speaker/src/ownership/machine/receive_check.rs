@@ -1,16 +1,16 @@
-//! Rule 13: a node that cannot receive judges nobody and announces nothing.
+//! Rule 13: a node that cannot receive declares no member dead and announces no VIP.
 //!
-//! Its own packets may still arrive. So the others do not take it for dead, while it would take all of them for dead and claim their
-//! VIPs. It gives up what it may announce, and the others take that over as in a planned move.
+//! Such a node's own packets may still arrive. So the others do not take it for dead, while it would take all of them for dead and claim
+//! their VIPs. It gives up its eligibility, and the others take its VIPs over as in a planned move.
 //!
 //! Silence alone proves nothing: the others may have died. So before it comes to a conclusion, the node asks some host on the LAN for
 //! an answer ([`Action::Call`]).
 //!
-//! A node that takes all others for dead keeps announcing, or a silent gateway would stop the last node. It still asks the LAN, and
-//! calls nobody dead without an answer, because that would silence a member that has come back (rule 14).
+//! A node that takes all others for dead keeps announcing, or a silent gateway would stop the last node. It still probes the LAN, and calls
+//! nobody dead without an answer, because that would silence a member that has come back (rule 14).
 //!
-//! A node that cannot receive from its start does not notice it, because it expects nobody yet. It must not announce anything by itself
-//! before it has heard something: whoever asks it a question proves that it hears.
+//! A node that cannot receive from its start does not notice the fault, because it expects no heartbeats yet. It must not send unsolicited
+//! announcements before it has received a packet. Any ARP or NDP request proves that it can receive.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -38,7 +38,7 @@ pub(super) struct ReceiveCheck {
 struct ReceiveFailure {
     /// When this node last told the others that it is eligible for nothing.
     told: Duration,
-    /// The VIPs that this node could announce without the failure, if known.
+    /// The VIPs that this node could announce without the receive failure, if known.
     eligible: Option<BTreeSet<IpAddr>>,
 }
 
@@ -55,18 +55,18 @@ impl ReceiveCheck {
         self.failure.is_some()
     }
 
-    /// Whether the LAN was asked a heartbeat ago or earlier, and nothing has arrived since.
+    /// Whether LAN hosts were probed at least a heartbeat ago, and no packet has arrived since.
     pub(super) fn is_unanswered(&self, view: &View) -> bool {
         self.probed
             .is_some_and(|(first, _)| view.now() >= first + view.timers().heartbeat)
     }
 
-    /// For how long nothing has arrived.
+    /// The time since this node last received a packet.
     pub(super) fn silence(&self, now: Duration) -> Duration {
         now.saturating_sub(self.last)
     }
 
-    /// Restarts the silence timer.
+    /// Restarts the timer that detects a receive failure.
     pub(super) fn forgive(&mut self, now: Duration) {
         self.last = now;
         self.probed = None;
@@ -130,18 +130,18 @@ impl ReceiveCheck {
         })
     }
 
-    /// Asks the LAN for an answer if nothing was heard for a while. Returns true if there was none: the caller must restart the node
-    /// and call [`ReceiveCheck::fail`].
+    /// Probes LAN hosts if no packet has arrived for a while. Returns true if the probes went unanswered: the caller must restart the
+    /// protocol and call [`ReceiveCheck::fail`].
     pub(super) fn tick(&mut self, view: &View, out: &mut Outbox) -> bool {
         let (now, timers) = (view.now(), view.timers());
         if self.due(view).is_none_or(|at| at > now) {
             return false;
         }
         if let Some(failure) = &mut self.failure {
-            // The others may have missed that this node gave everything up, and it cannot hear that they did.
+            // Repeat the empty eligibility list: other members may have missed it, and this node cannot receive their replies.
             failure.told = now;
             out.broadcast_list();
-            // On a quiet LAN, nothing else would end the failure.
+            // Keep probing: on a quiet LAN, no other packet would show that this node can receive again.
             out.push(Action::Call);
             return false;
         }
@@ -168,7 +168,7 @@ impl ReceiveCheck {
     }
 }
 
-/// Whether some member sends heartbeats to this node, so that silence means something. Nobody has to: each member sends them to three
+/// Whether some member sends heartbeats to this node, so that silence indicates a fault. There may be none: each member sends them to three
 /// others.
 fn expects_heartbeats(view: &View) -> bool {
     let mut members = view.members().iter();

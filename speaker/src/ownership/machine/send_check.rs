@@ -23,9 +23,9 @@ pub(super) struct SendCheck {
 #[derive(Clone, Copy, Debug, Default)]
 struct DeathNotices {
     last: Duration,
-    /// Since when others were pinged and none has answered.
+    /// Since when this node's pings to other members have gone unanswered.
     unanswered_since: Option<Duration>,
-    /// When others were last pinged.
+    /// When other members were last pinged.
     pinged: Option<Duration>,
     failed: bool,
 }
@@ -66,8 +66,7 @@ impl SendCheck {
         notices.failed
     }
 
-    /// A member proves that it hears this node: it answers, or it names this node among those that watch it. Returns true if that
-    /// ends a failure.
+    /// Records proof that this node's messages reach a member: a pong, or a heartbeat. Returns true if that ends a send failure.
     pub(super) fn reached_member(&mut self) -> bool {
         if let Some(notices) = &mut self.notices {
             notices.unanswered_since = None;
@@ -75,13 +74,14 @@ impl SendCheck {
         self.notices.take_if(|notices| notices.failed).is_some()
     }
 
-    /// Until when a node that cannot send waits for somebody to hear it. `None` if it can.
+    /// Until when a node that cannot send waits for a member to respond. `None` if this node can send.
     pub(super) fn failed_until(&self, view: &View) -> Option<Duration> {
         let notices = self.recent(view).filter(|notices| notices.failed)?;
         Some(notices.last + view.timers().silence)
     }
 
-    /// The death notices, unless they have stopped. Together, the members notify a dead node ten times a second, at random moments.
+    /// The notices that declare this node dead, unless they have stopped. Together, the members notify a dead node ten times a second, at
+    /// random moments.
     fn recent(&self, view: &View) -> Option<DeathNotices> {
         let is_recent = |n: &DeathNotices| view.now() < n.last + view.timers().silence;
         self.notices.filter(is_recent)

@@ -8,10 +8,10 @@ use crate::ownership::message::{
     ELIGIBLE_NODES, Eligible, NodeName, STATE_BUDGET, State, name_size,
 };
 
-/// The most distinct names in one part, because the encoding refers to each by one octet.
+/// The most distinct node names in one `State` datagram, because the encoding refers to each by one octet.
 const MAX_NAMES: usize = 255;
 
-/// As many parts as the entries of `state` need, at least one. Each has the other fields of `state`.
+/// Splits the entries of `state` into datagram-sized parts, at least one. Each part copies the other fields of `state`.
 pub(super) fn split(mut state: State) -> Vec<State> {
     let (members, claims) = (take(&mut state.members), take(&mut state.claims));
     let (eligible, changes) = (take(&mut state.eligible), take(&mut state.changes));
@@ -32,7 +32,7 @@ pub(super) fn split(mut state: State) -> Vec<State> {
     parts.finish()
 }
 
-/// Fills one `State` after another.
+/// Packs entries into consecutive `State` messages that each fit a datagram.
 struct Splitter {
     base: State,
     done: Vec<State>,
@@ -52,7 +52,7 @@ impl Splitter {
         }
     }
 
-    /// Finds the place for the next entry with this size and these names: the open part or a new one.
+    /// Returns the `State` part with room for an entry of this size and these node names, starting a new part if needed.
     fn room<'a>(
         &mut self,
         size: usize,
@@ -124,7 +124,7 @@ pub(super) fn eligible_entries<'a>(
     entries
 }
 
-/// Splits a group so that its names and one part of its list fit a datagram together.
+/// Splits nodes that share an eligibility list into chunks whose names fit a datagram together with one part of the list.
 fn chunks<'a>(group: &[&'a NodeName]) -> Vec<Vec<&'a NodeName>> {
     let room = STATE_BUDGET - State::EMPTY - 800;
     let mut chunks: Vec<Vec<&NodeName>> = Vec::new();

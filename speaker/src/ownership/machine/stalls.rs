@@ -12,14 +12,14 @@ use crate::ownership::timers::Timers;
 
 const LEVELS: usize = MAX_MULTIPLIER as usize;
 
-/// The relevant stalls of the last minute: for each multiplier, the two latest stalls that needed it.
+/// The main loop's recent stalls: for each liveness timeout multiplier, the two latest stalls that needed it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stalls {
     latest: [[Option<Duration>; 2]; LEVELS],
 }
 
 impl Stalls {
-    /// Records that the loop did not run for `stall`. A stall that even the largest multiplier does not cover is ignored.
+    /// Records that the loop did not run for `stall`. A stall that even the largest timeout multiplier does not cover is ignored.
     pub(super) fn record(&mut self, config: &Timers, stall: Duration, now: Duration) {
         let Some(needed) = needed(config, stall) else {
             return;
@@ -30,7 +30,7 @@ impl Stalls {
         }
     }
 
-    /// The multiplier that this node needs now, 1 to [`MAX_MULTIPLIER`].
+    /// The liveness timeout multiplier that this node needs now, 1 to [`MAX_MULTIPLIER`].
     pub(super) fn multiplier(&self, config: &Timers, now: Duration) -> u8 {
         let recent = |at: &Option<Duration>| at.is_some_and(|at| now < at + config.calm);
         let twice = |pair: &&[Option<Duration>; 2]| pair.iter().all(recent);
@@ -40,7 +40,7 @@ impl Stalls {
     }
 }
 
-/// The multiplier that covers a stall with a margin of half its length. `None` if none does.
+/// The liveness timeout multiplier that covers a stall with a margin of half its length. `None` if none does.
 fn needed(config: &Timers, stall: Duration) -> Option<u8> {
     if stall > config.late * u32::from(MAX_MULTIPLIER) {
         return None;

@@ -15,7 +15,7 @@ use crate::ownership::message::{Asks, ClaimEntry, MemberEntry, NodeName, State, 
 use crate::ownership::portion::portion;
 use crate::ownership::timers::Timers;
 
-/// One node's view at the time of the present step.
+/// One node's current view of the members and their VIP claims.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     timers: Timers,
@@ -24,7 +24,7 @@ pub(super) struct View {
     clock: Clock,
     members: Members,
     claims: Claims,
-    /// This node has received its own eligibility list.
+    /// The caller has supplied the list of VIPs that this node may announce.
     has_own_list: bool,
     /// VIPs whose claim, claimant or eligibility changed.
     dirty: BTreeSet<IpAddr>,
@@ -32,13 +32,13 @@ pub(super) struct View {
     revived: Vec<NodeName>,
     /// How often a member came back from the dead without a restart.
     survivals: u64,
-    /// The set of speaking members changed, so the watchers must be chosen again.
+    /// The set of alive members changed, so the receivers of this node's heartbeats must be chosen again.
     peers_changed: bool,
     /// The set of nodes that could take a VIP changed.
     candidates_changed: bool,
-    /// Something must be decided or sent at the next tick, at once.
+    /// A decision or message is pending, so the next tick is due at once.
     urgent: bool,
-    /// The caller must be told of a change.
+    /// Members or VIP owners changed, so the caller must get an `Action::Changed`.
     changed: bool,
 }
 
@@ -113,7 +113,7 @@ impl View {
     }
 }
 
-/// This node.
+/// This node's own membership state.
 impl View {
     fn myself(&self) -> Option<&Member> {
         self.members.get(&self.me)
@@ -144,7 +144,7 @@ impl View {
         self.myself().map(|m| &m.eligible)
     }
 
-    /// Whether this node has received its own eligibility list. Until then, it uses the list that others remember.
+    /// Whether the caller has supplied the VIPs that this node may announce. Until then, the list that other members remember is used.
     pub(super) fn has_own_list(&self) -> bool {
         self.has_own_list
     }
@@ -167,7 +167,7 @@ impl View {
         }
     }
 
-    /// Begins a new, unsettled incarnation, in which no member was heard yet.
+    /// Starts rejoining with a new incarnation number, and forgets the last contact with each member.
     pub(super) fn restart(&mut self) {
         self.dirty.clear();
         self.change_me(|m| {
@@ -185,7 +185,7 @@ impl View {
         self.changed = true;
     }
 
-    /// Marks this node as settled, and every VIP for review.
+    /// Marks this node as synchronised, and queues every VIP's ownership for review.
     pub(super) fn settle(&mut self) {
         self.change_me(|m| m.settled = true);
         self.dirty.extend(self.claims.addresses().copied());
@@ -194,25 +194,25 @@ impl View {
     }
 }
 
-/// The members.
+/// Queries and updates of member state.
 impl View {
     /// The other members whose agents are running.
     pub(super) fn peers(&self) -> Vec<NodeName> {
         self.members.peers(&self.me)
     }
 
-    /// The other members that are alive or held.
+    /// The other members whose agents are responding or briefly away.
     pub(super) fn live_others(&self) -> impl Iterator<Item = (&NodeName, &Member)> {
         let all = self.members.iter();
         all.filter(|(n, m)| m.live() && **n != self.me)
     }
 
-    /// The settled live member with the lowest name.
+    /// The leader: the alive, synchronised member with the lowest name.
     pub(super) fn placer(&self) -> Option<&NodeName> {
         self.members.candidates().next().map(|(n, _)| n)
     }
 
-    /// How many nodes this one hears, itself and held ones included.
+    /// How many nodes this node reaches, counting itself and nodes whose agents are briefly away.
     fn heard(&self) -> usize {
         self.members.iter().filter(|(_, m)| m.speaks()).count()
     }
@@ -242,7 +242,7 @@ impl View {
         self.members.touch_all()
     }
 
-    /// Changes a member and records the effect on claims and watchers.
+    /// Changes a member and records the effect on VIP claims and heartbeat receivers.
     pub(super) fn change_member<R>(
         &mut self,
         node: &NodeName,
@@ -322,7 +322,7 @@ impl View {
         self.changed = true;
     }
 
-    /// Whether `node` may announce the VIP. A restarting node, whose list is unknown, counts as eligible for its claims.
+    /// Whether `node` may announce the VIP. A restarting node, whose eligibility list is unknown, counts as eligible for its claims.
     pub(super) fn is_eligible(&self, node: &NodeName, addr: &IpAddr) -> bool {
         let member = self.members.get(node);
         member.is_some_and(|m| m.eligible.version() == 0 || m.eligible.contains(addr))
@@ -333,8 +333,8 @@ impl View {
         self.members.live(node) && self.is_eligible(node, addr)
     }
 
-    /// Changes a member's list. `change` returns the VIPs whose eligibility changed, or `None` if the list stays as it is. Returns
-    /// whether the list was changed.
+    /// Changes a member's eligibility list. `change` returns the VIPs whose eligibility changed, or `None` if the list stays as it is.
+    /// Returns whether the list was changed.
     pub(super) fn change_list(
         &mut self,
         node: &NodeName,
@@ -356,14 +356,14 @@ impl View {
     }
 }
 
-/// The claims.
+/// Queries and updates of VIP ownership claims.
 impl View {
-    /// Changes the table of claims. The caller marks the VIPs that need a review.
+    /// Mutable access to the VIP claims. The caller marks the VIPs that need a review.
     pub(super) fn claims_mut(&mut self) -> &mut Claims {
         &mut self.claims
     }
 
-    /// Whether this is exactly the best known claim to its VIP.
+    /// Whether `entry` is exactly the best known claim to its VIP.
     pub(super) fn holds(&self, entry: &ClaimEntry) -> bool {
         self.claims.claim(&entry.addr) == Some(&Claim::from(entry))
     }
@@ -390,7 +390,7 @@ impl View {
         self.dirty.contains(addr)
     }
 
-    /// At most `max` VIPs that need a review, and whether more are left.
+    /// Takes at most `max` VIPs whose ownership needs a review. Also returns whether more are left.
     pub(super) fn take_dirty(&mut self, max: usize) -> (BTreeSet<IpAddr>, bool) {
         (portion(&mut self.dirty, max), !self.dirty.is_empty())
     }
@@ -430,7 +430,7 @@ impl View {
     }
 }
 
-/// A wrong clock is harmless as long as the others accept the numbers that follow from it.
+/// Clamps the wall clock, so that other members accept the epochs and incarnation numbers derived from it.
 fn clamped(clock: Clock) -> Clock {
     Clock {
         wall: leap::clamp_wall(clock.wall),

@@ -1,7 +1,8 @@
-//! Rule 4: a claim to an orphan is provisional until more than half of the known nodes have agreed to it.
+//! Rule 4: a claim to an unowned VIP is provisional until more than half of the known nodes have agreed to it.
 //!
-//! The claimant announces at once and asks then. A confirmed claim wins over a provisional one, whatever their epochs. So when a
-//! partition heals, the VIPs stay where the majority has them, and where no side had a majority, they return to the owner from before.
+//! The claimant announces the VIP at once and then requests votes. A confirmed claim wins over a provisional one, whatever their epochs. So
+//! when a partition heals, the VIPs stay where the majority has them, and where no side had a majority, they return to the owner from
+//! before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,10 +16,10 @@ use super::view::View;
 use crate::ownership::claim::rules::Claim;
 use crate::ownership::message::{ClaimEntry, Message, NodeName, State};
 
-/// The longest time between two copies of a request.
+/// The longest delay between retransmissions of a vote request.
 const MAX_VOTE_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Claims that this node wants to have confirmed.
+/// This node's VIP claims that await confirmation by a majority.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Votes {
     /// The VIPs for which no vote has been requested yet.
@@ -39,7 +40,7 @@ struct VoteRequest {
 }
 
 impl Votes {
-    /// Notes a claim of this node that has to be confirmed.
+    /// Queues this node's claim to a VIP for confirmation by a majority.
     pub(super) fn queue(&mut self, addr: IpAddr) {
         self.queued.insert(addr);
     }
@@ -67,7 +68,7 @@ impl Votes {
         first.filter(|_| view.is_settled() && view.hears_majority())
     }
 
-    /// Asks the members about provisional claims of this node, and confirms those that have a majority.
+    /// Requests votes on this node's provisional VIP claims, and confirms those that have a majority.
     pub(super) fn tick(&mut self, view: &mut View, out: &mut Outbox) {
         if !view.hears_majority() {
             self.suspended_until = view.now() + view.timers().grace;
@@ -149,8 +150,8 @@ impl Votes {
     }
 }
 
-/// Whether this node knows no other claims to these VIPs. It agrees to one for a VIP that does not exist here: nodes may have
-/// different Services.
+/// Whether this node votes for these VIP claims: each must match its own best claim. A claim to a VIP unknown here is accepted, because
+/// nodes may have different Services.
 pub(super) fn agrees(view: &View, claims: &[ClaimEntry]) -> bool {
     let same = |c: &ClaimEntry| view.claims().get(&c.addr).is_none() || view.holds(c);
     view.is_settled() && claims.iter().all(same)

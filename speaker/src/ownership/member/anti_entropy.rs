@@ -1,4 +1,4 @@
-//! Rule 23: when this node sends its whole table to one member.
+//! Rule 23: when this node sends its whole table of members and VIP claims to one member.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use ferrolb_api::Backoff;
 pub(crate) struct AntiEntropy {
     /// The number of consecutive heartbeats whose digests differ from this node's.
     mismatches: u8,
-    /// Full transfers since the digests last matched.
+    /// How many full ownership tables were sent since the member's digests last matched this node's.
     transfers: u32,
     next_transfer: Duration,
 }
 
 impl AntiEntropy {
-    /// Records whether a heartbeat had this node's digests. Returns true if the two must exchange their tables now. That gets less
-    /// and less frequent, because nodes with different lists never agree.
+    /// Records whether a heartbeat had this node's digests. Returns true if both nodes must exchange ownership tables now. Exchanges back
+    /// off, because nodes with different lists never agree.
     pub(crate) fn compare(&mut self, same: bool, now: Duration, gap: Duration) -> bool {
         if same {
             self.mismatches = 0;
@@ -31,11 +31,11 @@ impl AntiEntropy {
         is_due
     }
 
-    /// Whether to answer the member's table request now. The member gets at most one table per `gap`.
+    /// Whether to answer the member's request for the ownership table now. The member gets at most one table per `gap`.
     pub(crate) fn grant_request(&mut self, now: Duration, gap: Duration) -> bool {
         let is_due = self.next_transfer <= now;
         if is_due {
-            // A little less than the gap. Otherwise network jitter would make the asker miss every second turn.
+            // Wait only half the gap. Otherwise network jitter would cause every second request to be refused.
             self.next_transfer = now + gap / 2;
         }
         is_due

@@ -8,7 +8,7 @@ use crate::ownership::timers::Timers;
 pub(crate) struct Contact {
     /// When the member's last message arrived, since this node's last restart.
     last_heard: Option<Duration>,
-    /// The member may have raised its multiplier while this node was paused.
+    /// The member may have raised its liveness timeout multiplier while this node was paused.
     multiplier_stale: bool,
     /// Since when the member's messages have been missing, although other members or LAN replies show that it is alive.
     unheard_since: Option<Duration>,
@@ -81,8 +81,8 @@ impl Contact {
         (last >= recently).then_some(since)
     }
 
-    /// Whether the member's loss reports still apply. Brief reports expire quickly, because a returning member sees this node on the
-    /// LAN just before it receives its messages.
+    /// Whether the member's reports of missing this node's messages still apply. Brief reports expire quickly, because a returning member
+    /// sees this node on the LAN just before it receives its messages.
     pub(crate) fn misses_me(&self, timers: &Timers, now: Duration) -> bool {
         self.loss_reports.is_some_and(|(since, last)| {
             let lasted = last.saturating_sub(since) + timers.declare_unanswered;

@@ -9,10 +9,10 @@ use std::net::IpAddr;
 use super::hash;
 use crate::ownership::message::{ELIGIBLE_PART, Eligible, EligibleChange};
 
-/// The maximum number of parts of a list. A larger number is refused as invalid.
+/// The maximum number of parts of an eligibility list. A larger number is refused as invalid.
 const MAX_PARTS: u16 = 512;
 
-/// The eligibility of one node. Version 0 means that nothing is known.
+/// The versioned list of VIPs that one node may announce. Version 0 means that nothing is known.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EligibleSet {
     version: u64,
@@ -41,7 +41,7 @@ impl EligibleSet {
         self.addresses.contains(addr)
     }
 
-    /// A digest of version and content; 0 if nothing is known.
+    /// A digest of the eligibility list's version and VIPs; 0 if nothing is known.
     pub(crate) fn digest(&self) -> u64 {
         if self.version == 0 {
             return 0;
@@ -49,17 +49,17 @@ impl EligibleSet {
         hash::pair(self.version, self.digest)
     }
 
-    /// A digest of the content alone. Equal lists of different nodes are sent together.
+    /// The count and digest of the eligible VIPs, without the version. Equal lists of different nodes are sent together.
     pub(crate) fn content(&self) -> (usize, u64) {
         (self.addresses.len(), self.digest)
     }
 
-    /// Forgets everything and returns what was eligible.
+    /// Resets the eligibility list to unknown, and returns its VIPs.
     pub(crate) fn clear(&mut self) -> BTreeSet<IpAddr> {
         std::mem::take(self).addresses
     }
 
-    /// Replaces the list. Returns the VIPs whose eligibility changed.
+    /// Replaces the eligibility list. Returns the VIPs whose eligibility changed.
     pub(crate) fn replace(&mut self, version: u64, addresses: BTreeSet<IpAddr>) -> Vec<IpAddr> {
         let changed = self
             .addresses
@@ -73,7 +73,7 @@ impl EligibleSet {
         changed
     }
 
-    /// Takes one part of `version`. The last part replaces the list. Returns the VIPs whose eligibility changed.
+    /// Stores one part of an eligibility list. Once `version` is complete, applies it and returns the VIPs whose eligibility changed.
     pub(crate) fn receive(&mut self, version: u64, entry: &Eligible) -> Option<Vec<IpAddr>> {
         if version <= self.version
             || entry.parts == 0
@@ -132,7 +132,7 @@ impl EligibleSet {
         changed
     }
 
-    /// The sorted list, split the same way on all nodes. An empty list is one empty part.
+    /// The sorted eligible VIPs, split the same way on all nodes. An empty list is one empty part.
     pub(crate) fn parts(&self) -> Vec<Vec<IpAddr>> {
         let all: Vec<IpAddr> = self.addresses.iter().copied().collect();
         if all.is_empty() {

@@ -27,12 +27,12 @@ pub(crate) fn addr(addr: &IpAddr) -> u64 {
     }
 }
 
-/// Two hashes, in order: `pair(a, b) != pair(b, a)`.
+/// Combines two hashes, in order: `pair(a, b) != pair(b, a)`.
 pub(crate) fn pair(a: u64, b: u64) -> u64 {
     mix(a.wrapping_add(0x9e37_79b9_7f4a_7c15) ^ mix(b))
 }
 
-/// A small seeded generator. The seed is the machine's only randomness.
+/// A small seeded random number generator. The seed is the state machine's only randomness.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
@@ -46,13 +46,13 @@ impl Rng {
         mix(self.0)
     }
 
-    /// A number below `n`; 0 if `n` is 0.
+    /// A random number below `n`; 0 if `n` is 0.
     pub(crate) fn below(&mut self, n: usize) -> usize {
         let n = u64::try_from(n).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.next() % n).unwrap_or(0)
     }
 
-    /// `count` of these at random, or all if there are fewer.
+    /// Picks `count` items at random, or all if there are fewer.
     pub(crate) fn sample<T>(&mut self, mut from: Vec<T>, count: usize) -> Vec<T> {
         let picks = 0..count.min(from.len());
         picks

@@ -1,6 +1,6 @@
 //! The known nodes and the status of each, with a digest that every change updates.
 //!
-//! Within one incarnation belief only grows (`Unknown < Alive < Held < Dead`, unsettled < settled), so merging two views is
+//! Within one incarnation a member's status only advances (`Unknown < Alive < Held < Dead`, unsettled < settled), so merging two views is
 //! commutative. A node that must revoke something (it was declared dead, or it was paused) starts a new incarnation.
 
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use crate::ownership::message::{
     Asks, MAX_MULTIPLIER, MAX_WATCHERS, MemberEntry, NodeName, Status,
 };
 
-/// Whether two incarnations belong to one process. A running agent adds one at a time, and a restart adds the milliseconds since the
+/// Whether two incarnation numbers belong to one process. A running agent adds one at a time, and a restart adds the milliseconds since the
 /// previous start.
 pub(crate) fn is_same_agent(one: u64, other: u64) -> bool {
     const MAX_STEP_WITHOUT_RESTART: u64 = 100;
     one.abs_diff(other) <= MAX_STEP_WITHOUT_RESTART
 }
 
-/// One known node: a row of the table. The first fields are what all nodes agree on; the others only this node knows.
+/// The state of one known node. All nodes agree on the fields up to `eligible`; the others are local.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) hash: u64,
@@ -32,9 +32,9 @@ pub(crate) struct Member {
     /// The member's requests: timer multiplier, drain and rebalance. They only grow within an incarnation.
     pub(crate) asks: Asks,
     pub(crate) eligible: EligibleSet,
-    /// While `Held`: when the hold ends.
+    /// While the member's agent is away (`Held`): when its VIPs fail over.
     pub(crate) hold_until: Duration,
-    /// When the member's last hold ended or ends.
+    /// The end of the latest period in which the member could keep its VIPs without an agent.
     pub(crate) held: Option<Duration>,
     /// When the member returned after this node had considered it dead.
     pub(crate) rejoined: Option<Duration>,
@@ -71,7 +71,7 @@ impl Member {
         self.live() && !self.contact.is_lan_only()
     }
 
-    /// Whether the member may receive and place VIPs.
+    /// Whether the member may be given VIPs and choose VIP owners.
     pub(crate) fn candidate(&self) -> bool {
         self.status == Status::Alive && self.settled && !self.contact.is_lan_only()
     }
@@ -86,7 +86,7 @@ impl Member {
         u32::from(known.clamp(1, MAX_MULTIPLIER))
     }
 
-    /// The larger of the member's multiplier and the watcher's (`judge`): a slow watcher often misses heartbeats itself.
+    /// The larger of the member's timeout multiplier and the monitoring node's (`judge`): a slow node often misses heartbeats itself.
     pub(crate) fn multiplier_with(&self, judge: u8) -> u32 {
         self.multiplier().max(judge.into())
     }
@@ -95,7 +95,7 @@ impl Member {
         if self.status == Status::Unknown {
             return 0;
         }
-        // Only an alive member reports its requests.
+        // Only an alive member reports its timer, drain and rebalance requests.
         let asks = match self.status {
             Status::Alive => self.asks,
             _ => Asks::default(),
@@ -117,18 +117,18 @@ impl Member {
     }
 }
 
-/// A member, for readers outside the machine.
+/// A snapshot of one member's state, for readers outside the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberView {
-    /// The node.
+    /// The member's node name.
     pub node: NodeName,
     /// The member's status in this node's view.
     pub status: Status,
-    /// Whether the member knows the other nodes' claims.
+    /// Whether the member has learnt which node owns each VIP.
     pub settled: bool,
     /// The member's requests: timer multiplier, drain and rebalance.
     pub asks: Asks,
-    /// The member's incarnation.
+    /// The member's incarnation number, which rises when it restarts or refutes a status.
     pub incarnation: u64,
     /// Whether the member's messages arrive, or are not expected. `false`: only LAN replies show that it is alive.
     pub speaks: bool,
@@ -142,12 +142,12 @@ pub struct MemberView {
     pub heard: Option<Duration>,
 }
 
-/// The precedence of a member's claims, lowest first.
+/// The precedence of a member's VIP claims, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
     /// The member is dead or was never seen.
     Absent,
-    /// The member is alive but unsettled.
+    /// The member is alive but has not learnt the VIP owners yet.
     Unsettled,
     /// The member announces the VIPs that it claims.
     Announcing,
@@ -186,7 +186,7 @@ impl Members {
         self.map.iter()
     }
 
-    /// Changes a member and updates the digest.
+    /// Changes a member and updates the membership digest that heartbeats carry.
     pub(crate) fn update<R>(
         &mut self,
         name: &NodeName,
@@ -199,12 +199,12 @@ impl Members {
         Some(result)
     }
 
-    /// Changes fields that no digest covers (timers, suspicion).
+    /// Mutable access to a member, for local fields that the membership digest excludes (timers, suspicion).
     pub(crate) fn touch(&mut self, name: &NodeName) -> Option<&mut Member> {
         self.map.get_mut(name)
     }
 
-    /// Mutable access to every member, for fields that no digest covers.
+    /// Mutable access to every member, for local fields that the membership digest excludes.
     pub(crate) fn touch_all(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
         self.map.iter_mut()
     }
@@ -253,12 +253,12 @@ impl Members {
             .collect()
     }
 
-    /// Settled members whose agents are running, lowest name first.
+    /// The reachable members that have learnt the VIP owners, lowest name first.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = (&NodeName, &Member)> {
         self.map.iter().filter(|(_, m)| m.candidate())
     }
 
-    /// The first live nodes by rendezvous for `name`: the nodes that it heartbeats.
+    /// The alive nodes to which `name` sends heartbeats, chosen by rendezvous hashing.
     pub(crate) fn watchers_of(&self, name: &NodeName, hash: u64) -> Vec<NodeName> {
         let mut best: Vec<(u64, &NodeName)> = Vec::with_capacity(MAX_WATCHERS + 1);
         for (n, m) in &self.map {
@@ -275,8 +275,8 @@ impl Members {
         best.into_iter().map(|(_, n)| n.clone()).collect()
     }
 
-    /// Whether `watcher` is one of [`Members::watchers_of`]. For most nodes a few others show that it is not, so asking this for
-    /// every node costs much less than n squared.
+    /// Whether `watcher` is one of [`Members::watchers_of`]. Usually returns after a few comparisons, so calling this for every node costs
+    /// much less than n squared.
     pub(crate) fn is_watcher(&self, watcher: &NodeName, name: &NodeName, hash: u64) -> bool {
         let others = |(n, m): &(&NodeName, &Member)| m.status == Status::Alive && *n != name;
         let Some((_, own)) = self.map.get_key_value(watcher).filter(others) else {
@@ -305,7 +305,7 @@ impl Members {
         })
     }
 
-    /// A snapshot of each member. Loss reports older than `recently` are ignored.
+    /// A snapshot of each member. Reports of lost messages older than `recently` are ignored.
     pub(crate) fn views(&self, recently: Duration) -> Vec<MemberView> {
         self.map
             .iter()

@@ -1,6 +1,6 @@
 //! Rule 7: when the silence of one member becomes suspicion, and suspicion becomes death.
 //!
-//! Rendezvous in `table` decides who watches whom; the machine asks and answers. One lost path must not kill a member: it is
+//! Rendezvous hashing in `table` decides who watches whom; the state machine sends the pings. One lost path must not kill a member: it is
 //! declared dead only if other nodes that pinged it agree.
 
 use std::net::IpAddr;
@@ -27,7 +27,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Watch {
     /// The member sends heartbeats to this node, or should.
     active: bool,
-    /// The watchers named in the member's last heartbeat.
+    /// The nodes that monitor the member, as named in its last heartbeat.
     watchers: Vec<NodeName>,
     /// When the member last showed that it is alive, or when this node began to watch it.
     silent_from: Duration,
@@ -37,17 +37,17 @@ pub(crate) struct Watch {
     /// The VIP that is probed on the LAN while the member is suspected.
     lan_target: Option<IpAddr>,
     next_lan_probe: Duration,
-    /// Used while the member is held or its heartbeat is overdue.
+    /// When to next ping the member's kernel, while its agent is away or its heartbeat is overdue.
     next_kernel_ping: Duration,
 }
 
-/// The helpers that were asked to ping a silent member.
+/// The other members that were asked to ping a silent member.
 #[derive(Clone, Debug)]
 struct Suspicion {
-    /// The helpers that have not answered yet.
+    /// The members that were asked to ping the silent member and have not reported yet.
     pending: Vec<NodeName>,
     asked: usize,
-    /// How many helpers pinged the member and got no reply.
+    /// How many other members pinged the silent member and got no reply.
     confirmations: usize,
     has_kernel_answered: bool,
 }
@@ -57,7 +57,7 @@ impl Watch {
         self.active
     }
 
-    /// Begins to watch, with silence since `from`. Returns false, and changes nothing, if it is watched already.
+    /// Starts monitoring the member, counting silence from `from`. Returns false, and changes nothing, if it is already monitored.
     pub(crate) fn start(&mut self, from: Duration) -> bool {
         let is_new = !std::mem::replace(&mut self.active, true);
         if is_new {
@@ -71,7 +71,7 @@ impl Watch {
         self.suspicion = None;
     }
 
-    /// Records the watchers named in the member's heartbeat.
+    /// Records the nodes that monitor the member, as named in its heartbeat.
     pub(crate) fn set_watchers(&mut self, watchers: Vec<NodeName>, includes_me: bool) {
         self.watchers = watchers;
         self.active = includes_me;
@@ -81,13 +81,13 @@ impl Watch {
         self.watchers.contains(node)
     }
 
-    /// Ends a suspicion, and counts silence from this time.
+    /// Stops suspecting the member, and counts its silence from `from`.
     pub(crate) fn reset(&mut self, from: Duration) {
         self.silent_from = from;
         self.suspicion = None;
     }
 
-    /// Restarts the silence timer without ending a suspicion.
+    /// Restarts the member's silence timer without ending a suspicion.
     pub(crate) fn count_silence_from(&mut self, from: Duration) {
         self.silent_from = from;
     }
@@ -97,7 +97,7 @@ impl Watch {
         self.spared_until = until;
     }
 
-    /// Judges the member by its silence, with all times multiplied. `None` if it is not watched.
+    /// The next action for the member, given how long it has been silent. Timeouts scale by `multiplier`. `None` if it is not monitored.
     pub(crate) fn judge(&self, timers: &Timers, multiplier: u32, now: Duration) -> Option<Verdict> {
         if !self.active {
             return None;
@@ -145,7 +145,7 @@ impl Watch {
         self.suspicion.is_some()
     }
 
-    /// Records a helper's answer. Returns false if none was expected from it.
+    /// Records whether `helper` reached the suspected member. Returns false if no report from `helper` was pending.
     pub(crate) fn count_answer(&mut self, helper: &NodeName, heard: bool) -> bool {
         let Some(s) = &mut self.suspicion else {
             return false;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::ownership::message::{Asks, MAX_NAME, NodeName};
 
-/// The drain flag, which shares an octet with the multiplier.
+/// The drain flag, which shares an octet with the timeout multiplier.
 const RELIEF: u8 = 0x80;
 const BALANCE: u8 = 0x40;
 
@@ -61,33 +61,33 @@ impl Writer {
         self.0.extend_from_slice(v);
     }
 
-    /// One octet.
+    /// Appends one octet.
     pub fn u8(&mut self, v: u8) {
         self.0.push(v);
     }
 
-    /// Two octets.
+    /// Appends a big-endian `u16`.
     pub fn u16(&mut self, v: u16) {
         self.0.extend_from_slice(&v.to_be_bytes());
     }
 
-    /// Four octets.
+    /// Appends a big-endian `u32`.
     pub fn u32(&mut self, v: u32) {
         self.0.extend_from_slice(&v.to_be_bytes());
     }
 
-    /// Eight octets.
+    /// Appends a big-endian `u64`.
     pub fn u64(&mut self, v: u64) {
         self.0.extend_from_slice(&v.to_be_bytes());
     }
 
-    /// A count of two octets.
+    /// Appends a length as two octets. Fails if it exceeds `u16::MAX`.
     pub fn count(&mut self, v: usize) -> Result<(), EncodeError> {
         self.u16(u16::try_from(v).map_err(|_| EncodeError::Bounds("a list's length"))?);
         Ok(())
     }
 
-    /// One octet of length, then the name.
+    /// Appends one octet of length, then the node name.
     pub fn name(&mut self, name: &NodeName) -> Result<(), EncodeError> {
         let bytes = name.as_str().as_bytes();
         if bytes.is_empty() || bytes.len() > MAX_NAME {
@@ -98,7 +98,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A tag (4 or 6), then the octets.
+    /// Appends a family tag (4 or 6), then the IP's octets.
     pub fn address(&mut self, address: &IpAddr) {
         match address {
             IpAddr::V4(a) => {
@@ -112,14 +112,14 @@ impl Writer {
         }
     }
 
-    /// One octet: the multiplier, and a bit each for relief and balance.
+    /// Appends one octet with a member's timeout multiplier and its drain and rebalance flags.
     pub fn asks(&mut self, asks: Asks) {
         let relief = if asks.relief { RELIEF } else { 0 };
         let balance = if asks.balance { BALANCE } else { 0 };
         self.u8(asks.multiplier.min(BALANCE - 1) | relief | balance);
     }
 
-    /// A count of two octets, then the addresses.
+    /// Appends a two-octet count, then the IPs.
     pub fn addresses(&mut self, addresses: &[IpAddr]) -> Result<(), EncodeError> {
         self.count(addresses.len())?;
         addresses.iter().for_each(|a| self.address(a));
@@ -132,7 +132,7 @@ impl Writer {
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Begins at the first octet.
+    /// Creates a reader at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -153,22 +153,22 @@ impl<'a> Reader<'a> {
         self.take(N)?.try_into().map_err(|_| DecodeError::Short)
     }
 
-    /// One octet.
+    /// Reads one octet.
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array::<1>().map(|[b]| b)
     }
 
-    /// Two octets.
+    /// Reads a big-endian `u16`.
     pub fn u16(&mut self) -> Result<u16, DecodeError> {
         self.array().map(u16::from_be_bytes)
     }
 
-    /// Four octets.
+    /// Reads a big-endian `u32`.
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         self.array().map(u32::from_be_bytes)
     }
 
-    /// Eight octets.
+    /// Reads a big-endian `u64`.
     pub fn u64(&mut self) -> Result<u64, DecodeError> {
         self.array().map(u64::from_be_bytes)
     }
@@ -182,8 +182,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A list whose items take at least `least` octets each. If the rest of the buffer can't hold the count, it is refused before
-    /// any memory is reserved.
+    /// Reads a list whose items take at least `least` octets each. If the rest of the buffer can't hold the count, it is refused before any
+    /// memory is reserved.
     pub fn list<T>(
         &mut self,
         least: usize,
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the octet with a member's multiplier and its drain and rebalance flags.
+    /// Reads the octet with a member's timeout multiplier and its drain and rebalance flags.
     pub fn asks(&mut self) -> Result<Asks, DecodeError> {
         let octet = self.u8()?;
         Ok(Asks {
@@ -226,12 +226,12 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A list of addresses.
+    /// Reads a two-octet count, then that many IPs.
     pub fn addresses(&mut self) -> Result<Vec<IpAddr>, DecodeError> {
         self.list(5, Self::address)
     }
 
-    /// Refuses bytes after the end.
+    /// Fails if any bytes remain unread.
     pub fn end(self) -> Result<(), DecodeError> {
         if self.0.is_empty() {
             Ok(())

@@ -19,7 +19,7 @@ const MAX_KEY_BYTES: u64 = 4096;
 /// Separates keys that are derived from one file for different uses.
 const LABEL: &[u8] = b"ferrolb members v1\0";
 
-/// Separates the number of a key from everything else that is made of it.
+/// The hash prefix for key IDs, which separates them from other values derived from the key.
 const ID_LABEL: &[u8] = b"ferrolb key id v1\0";
 
 /// Why the key could not be read.
@@ -43,7 +43,7 @@ pub enum KeyError {
     Long(PathBuf),
 }
 
-/// The key of the members' packets.
+/// The shared key that encrypts and authenticates packets between members.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key([u8; 32]);
 
@@ -92,8 +92,8 @@ impl Key {
         random::<32>().map(Self)
     }
 
-    /// Derives the key for the members of one control-plane address. Agents on the same machines may have the same key file and names, and
-    /// the two groups must not accept each other's hellos.
+    /// Derives the key for the members of one control-plane VIP. Agents on the same machines may have the same key file and names, and the
+    /// two groups must not accept each other's hellos.
     #[doc(hidden)]
     pub fn for_address(&self, address: IpAddr) -> Self {
         Self::derive(&[&self.0[..], address.to_string().as_bytes()].concat())

@@ -1,6 +1,6 @@
 //! The member keys that are currently accepted. Usually there is one.
 //!
-//! When the key is exchanged, the members get the new one at different times. Until the last one has it, the previous key counts too.
+//! When the key is rotated, the members get the new one at different times. Until the last one has it, the previous key is accepted too.
 //! Each member uses the new key towards those that are known to have it, and the key that they use themselves towards the others.
 
 use super::key::Key;
@@ -13,7 +13,7 @@ const MAX_KEYS: usize = 4;
 /// Identifies a key without revealing it.
 pub type KeyId = u64;
 
-/// The keys, the latest last.
+/// The accepted member keys, newest last.
 #[derive(Clone, Debug)]
 pub struct Keys {
     known: Vec<(KeyId, Cipher)>,
@@ -29,7 +29,7 @@ impl Keys {
         }
     }
 
-    /// The key that is to replace all others.
+    /// The ID of the key that replaces all others when the rotation ends.
     pub fn wanted(&self) -> KeyId {
         self.wanted
     }
@@ -53,7 +53,7 @@ impl Keys {
         self.known.len() > 1
     }
 
-    /// Ends the rotation by dropping all keys but the wanted one.
+    /// Ends a key rotation by dropping all keys but the new one.
     pub fn settle(&mut self) {
         let wanted = self.wanted;
         self.known.retain(|(id, _)| *id == wanted);
@@ -73,7 +73,7 @@ impl Keys {
         }
     }
 
-    /// See [`Cipher::seal`].
+    /// Encrypts a datagram with key `id`. `None` if the key is unknown or the datagram too large. See [`Cipher::seal`].
     pub fn seal(
         &self,
         id: KeyId,
@@ -86,7 +86,7 @@ impl Keys {
         cipher.seal(header, from, to, plain)
     }
 
-    /// The plain text, and the key of the datagram. See [`Cipher::open`].
+    /// Decrypts a datagram with any accepted key. Returns that key's ID and the plaintext. See [`Cipher::open`].
     pub fn open(
         &self,
         header: &Header,

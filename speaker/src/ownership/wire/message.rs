@@ -89,8 +89,8 @@ fn read_payload(r: &Reader<'_>) -> Result<Vec<u8>, DecodeError> {
     }
 }
 
-/// Decodes a message. What follows its last field is ignored: a newer release may append fields, and the two must understand each other
-/// while nodes are updated one after another.
+/// Decodes a message. What follows its last field is ignored: a newer release may append fields, and both releases must understand each
+/// other while nodes are updated one after another.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     let mut r = Reader::new(bytes);
     let message = match r.u8()? {

@@ -1,5 +1,5 @@
-//! The wire format of the messages between nodes. `codec`, `message` and `state` encode, `key` and `seal` protect, `session`
-//! rejects old datagrams, `keys` exchanges the key, and `transport` sends and receives. The meaning of the messages is not handled here.
+//! The wire format of the messages between nodes. `codec`, `message` and `state` encode, `key` and `seal` protect, `session` rejects old
+//! datagrams, `keys` rotates the key, and `transport` sends and receives. The meaning of the messages is not handled here.
 
 pub mod codec;
 pub mod key;

@@ -1,4 +1,4 @@
-//! The envelope of a datagram: XChaCha20-Poly1305 (RFC 8439 with the extended nonce) under the cluster's key.
+//! The encryption of a datagram: XChaCha20-Poly1305 (RFC 8439 with the extended nonce) under the cluster's key.
 //!
 //! | octets | what |
 //! |---|---|
@@ -32,7 +32,7 @@ const VERSION: u8 = 1;
 /// The type of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A message.
+    /// A datagram that carries an ownership protocol message.
     Data,
     /// A challenge that protects against replay; see `session`.
     Challenge,
@@ -51,7 +51,7 @@ pub struct Header {
     pub counter: u64,
 }
 
-/// The short form of a name in a header.
+/// The 64-bit hash of a node name that identifies the sender in a datagram header.
 pub fn sender_id(name: &NodeName) -> u64 {
     let [a, b, c, d, e, f, g, h, ..]: [u8; 32] = Sha256::digest(name.as_str()).into();
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
@@ -112,7 +112,7 @@ impl Header {
     }
 }
 
-/// Seals and opens datagrams.
+/// Encrypts, decrypts and authenticates datagrams.
 #[derive(Clone)]
 pub struct Cipher(XChaCha20Poly1305);
 
@@ -128,7 +128,7 @@ impl Cipher {
         Self(XChaCha20Poly1305::new(key.bytes().into()))
     }
 
-    /// The sealed datagram. `None` if it would be too large.
+    /// Encrypts `plain` into a datagram. `None` if the datagram would be too large.
     pub fn seal(
         &self,
         header: &Header,

@@ -28,19 +28,19 @@ use super::seal::{Header, Kind, sender_id};
 use crate::ownership::message::{Message, NodeName};
 pub use crate::problem::Rejected;
 
-/// How many messages wait for a challenge.
+/// How many outgoing messages are queued for a member until its anti-replay challenge arrives.
 pub const MAX_PENDING_MESSAGES: usize = 8;
 #[doc(hidden)]
 pub use crate::compat::PENDING;
-/// How many boots of a member are remembered, with the last datagram of each that caused a challenge.
+/// How many of a member's boot IDs are remembered, each with the last datagram that caused an anti-replay challenge.
 const MAX_REMEMBERED_BOOTS: usize = 16;
-/// A challenge must name one of our most recent datagrams.
+/// An anti-replay challenge must refer to one of this many most recently sent datagrams.
 const CHALLENGE_WINDOW: u64 = 4096;
 
 /// The first octet of a notice that names the key its sender wants. No message begins with this octet.
 const KEY_NOTICE: u8 = 0xff;
 
-/// The result of opening a datagram.
+/// The result of decrypting and checking a datagram.
 #[derive(Debug, Default)]
 pub struct Opened {
     /// The datagram's sender and message, or the reason for rejecting it. `None` for an accepted challenge.
@@ -49,7 +49,7 @@ pub struct Opened {
     pub replies: Option<(NodeName, Vec<Vec<u8>>)>,
 }
 
-/// The last 64 counters of a session.
+/// The anti-replay window: which of the last 64 datagram counters were received.
 #[derive(Clone, Copy, Debug)]
 struct Window {
     highest: u64,
@@ -77,25 +77,25 @@ impl Window {
 
 #[derive(Debug, Default)]
 struct Peer {
-    /// The token from this member, for the messages that we send it.
+    /// The anti-replay token from this member, for the messages that we send it.
     token: Option<u64>,
     /// The key that the member wants to rotate to.
     wants: Option<KeyId>,
     /// The key that the member currently uses.
     uses: Option<KeyId>,
-    /// The counter of our datagram that the member's last challenge named.
+    /// The counter of this node's datagram to which the member's last anti-replay challenge referred.
     proved: u64,
     pending: VecDeque<Vec<u8>>,
     /// The member's current boot ID, our token that it uses, and the replay window.
     session: Option<(u64, u64, Window)>,
-    /// A token that we sent and the member has not used yet.
+    /// An anti-replay token that we sent and the member has not used yet.
     offered: Option<u64>,
     /// For each boot ID, the highest counter that triggered a challenge. The most recently used boot is last.
     challenged: VecDeque<(u64, u64)>,
 }
 
 impl Peer {
-    /// Whether a datagram triggers a challenge: its counter must exceed all that were challenged for its boot.
+    /// Whether a datagram triggers an anti-replay challenge: its counter must exceed all that were challenged for the same sender process.
     fn deserves_challenge(&mut self, boot: u64, counter: u64) -> bool {
         let known = self.challenged.iter().position(|(b, _)| *b == boot);
         let before = known.and_then(|at| self.challenged.remove(at));
@@ -109,7 +109,7 @@ impl Peer {
     }
 }
 
-/// The sessions with all members.
+/// The encryption and anti-replay state for all members.
 #[derive(Debug)]
 pub struct Sessions {
     me: NodeName,
@@ -117,7 +117,7 @@ pub struct Sessions {
     keys: Keys,
     boot: u64,
     counter: u64,
-    /// The source of tokens: a hash over a secret seed, which nobody can predict.
+    /// The secret seed from which unpredictable anti-replay tokens are derived.
     seed: [u8; 32],
     drawn: u64,
     peers: BTreeMap<NodeName, Peer>,
@@ -143,7 +143,7 @@ impl Sessions {
         sessions
     }
 
-    /// The members that may send, with or without this node.
+    /// Sets the members whose datagrams are accepted. The set may include this node.
     pub fn set_members(&mut self, members: &BTreeSet<NodeName>) {
         self.peers.retain(|name, _| members.contains(name));
         for name in members.iter().filter(|n| **n != self.me) {
@@ -171,14 +171,14 @@ impl Sessions {
         self.keys.settle();
     }
 
-    /// The members that do not use the wanted key yet.
+    /// The members that do not use this node's newest key yet.
     pub fn behind(&self) -> impl Iterator<Item = &NodeName> {
         let wanted = Some(self.keys.wanted());
         let behind = self.peers.iter().filter(move |(_, p)| p.uses != wanted);
         behind.map(|(name, _)| name)
     }
 
-    /// Datagrams that name this node's wanted key, for the members that do not use it yet.
+    /// Datagrams that name this node's newest key, for the members that do not use it yet.
     pub fn notices(&mut self) -> Vec<(NodeName, Vec<u8>)> {
         let mut notice = Writer::default();
         notice.u8(KEY_NOTICE);
@@ -193,8 +193,8 @@ impl Sessions {
         notices
     }
 
-    /// The datagram that carries a message to a member. `None` if it must wait for the member's challenge, is too large, or the
-    /// member is not known.
+    /// Encrypts a message for a member. Until the member's anti-replay challenge arrives, queues the message and returns an empty datagram
+    /// that prompts the challenge. `None` if the message is too large or the member is unknown.
     pub fn seal(&mut self, to: &NodeName, message: &Message) -> Option<Vec<u8>> {
         let encoded = match encode(message) {
             Ok(encoded) => encoded,
@@ -287,7 +287,7 @@ impl Sessions {
         }
     }
 
-    /// Challenges a sender to prove itself.
+    /// Rejects a datagram without a valid anti-replay token, and sends its sender a challenge with a token.
     fn challenge(&mut self, from: NodeName, key: KeyId, header: &Header) -> Opened {
         let fresh = self.draw();
         let mut opened = Opened {
@@ -310,7 +310,7 @@ impl Sessions {
         opened
     }
 
-    /// Handles a challenge from a member.
+    /// Stores the token from a member's anti-replay challenge, and releases the messages that waited for it.
     fn challenged(&mut self, from: NodeName, key: KeyId, plain: &[u8]) -> Opened {
         let rejected = |why| Opened {
             message: Some(Err(why)),

@@ -17,7 +17,7 @@ const WANT: u8 = 4;
 const ACK: u8 = 8;
 const VOTE: u8 = 16;
 
-/// The table of names that a `State` refers to.
+/// The table of node names that a `State` refers to.
 struct Names<'a>(BTreeMap<&'a NodeName, u8>);
 
 impl<'a> Names<'a> {

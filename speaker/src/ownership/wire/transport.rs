@@ -35,7 +35,7 @@ const SEND_BUFFER_BYTES: usize = 4 << 20;
 pub enum Heard {
     /// A message from a member.
     Message(NodeName, Message),
-    /// The kernel of this member's node reports that nobody listens there.
+    /// The member's kernel answered "port unreachable", so its agent is not listening.
     Refused(NodeName),
     /// A datagram from this address was dropped.
     Dropped(IpAddr, Rejected),
@@ -51,7 +51,7 @@ pub struct BindError {
     pub error: io::Error,
 }
 
-/// The socket and the sessions on it.
+/// The UDP socket for member traffic, with each member's encryption and anti-replay state.
 #[derive(Debug)]
 pub struct Transport {
     socket: UdpSocket,
@@ -115,7 +115,7 @@ impl Transport {
         self.sessions.settle();
     }
 
-    /// Sends a key notice to the members that do not use the new key yet, and returns them.
+    /// Announces the new key's ID to the members that do not use that key yet, and returns them.
     pub fn exchange(&mut self) -> BTreeSet<NodeName> {
         for (to, datagram) in self.sessions.notices() {
             self.put(&to, &datagram);
@@ -123,7 +123,7 @@ impl Transport {
         self.sessions.behind().cloned().collect()
     }
 
-    /// Sends a message now, or once the member has sent its challenge. A failed send is treated as packet loss.
+    /// Sends a message now, or once the member has sent its anti-replay challenge. A failed send is treated as packet loss.
     pub fn send(&mut self, to: &NodeName, message: &Message) {
         if let Some(datagram) = self.sessions.seal(to, message) {
             self.put(to, &datagram);
@@ -132,7 +132,7 @@ impl Transport {
 
     /// Sends a message to a member that is not known to be alive, unless half of the send buffer is in use.
     pub fn probe(&mut self, to: &NodeName, message: &Message) {
-        // A datagram socket is writable while less than half is in use (`sock_writeable` of `net/sock.h`).
+        // A datagram socket is writable while less than half of its send buffer is in use (`sock_writeable` of `net/sock.h`).
         let mut socket = [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)];
         let _ = poll(&mut socket, PollTimeout::ZERO);
         if socket[0]
@@ -148,7 +148,7 @@ impl Transport {
             return;
         };
         let destination = SockaddrStorage::from(*at);
-        // Does not use the runtime's readiness, because a new socket has none before the first wait.
+        // Call `sendto` directly, because tokio does not consider a new socket writable before the first wait.
         let send = || {
             sendto(
                 self.socket.as_raw_fd(),
@@ -191,7 +191,7 @@ impl Transport {
                         None => {}
                     }
                 }
-                // The pending error of the socket. The error queue, read above, says whose it is.
+                // Ignore a pending socket error: `refused` reads the error queue, which identifies the member.
                 Err(e) if e.kind() != io::ErrorKind::WouldBlock => {}
                 Err(_) => return None,
             }
@@ -247,7 +247,7 @@ fn read_error(socket: &UdpSocket) -> io::Result<Option<IpAddr>> {
         }
         _ => false,
     });
-    // The name of a message in the error queue is the destination of the original datagram.
+    // The socket address of a message in the error queue is the destination of the original datagram.
     let to = message.address.and_then(|a| {
         a.as_sockaddr_in()
             .map(|a| IpAddr::from(a.ip()))
