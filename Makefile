@@ -86,7 +86,7 @@ release: licences binaries ## Write the image, packages, manifests, charts and c
 	@hack/setup cluster packages $(processors)
 	@hack/release $(IMAGE) $(processors)
 
-test: ## Run the format check, lints, unit tests and namespace traffic tests, and print a summary; it ends with a summary
+test: ## Run the format check, lints, unit tests and namespace traffic tests; it ends with a summary
 	@hack/test quick
 
 test-more: ## Run the rest of CI: IPVS in a VM, and the tests with a control plane
