@@ -35,7 +35,7 @@ pub fn run() -> bool {
     report.progress("ferrolb node on node-1, node-2 and node-3, without an API server");
     cluster.start();
     report.progress(format_args!(
-        "waiting until every address is programmed and announced: {}",
+        "waiting until every VIP is programmed and announced: {}",
         usually(4, 20)
     ));
     let ready = report.check("all Services serve", rows::serving(&cluster));
@@ -66,7 +66,7 @@ fn usually(native: u32, emulated: u32) -> String {
 }
 
 fn addresses(report: &mut Report, cluster: &Cluster) {
-    report.title("The addresses");
+    report.title("External IPs");
     let node = &cluster.nodes[0];
     report.shown(
         "ferrolb status",
@@ -105,18 +105,22 @@ fn cluster_ip(report: &mut Report, cluster: &Cluster) {
     let node = &cluster.nodes[1];
     let (command, listed, local) = match Datapath::current() {
         Datapath::Ipvs => (
-            "ipvsadm -Ln",
+            "ipvsadm -Ln -t {ip}:80",
             "ipvsadm lists rr and 3 masq servers",
             "is on kube-ipvs0",
         ),
         Datapath::Nftables => (
-            "nft list map inet ferrolb_nft slots4",
-            "its slots lead to the 3 pods",
+            "nft list map inet ferrolb_nft slots4 | grep -o '{ip} [^,}]*'",
+            "nftables maps it to the 3 pods",
             "has a local route",
         ),
     };
-    let words: Vec<&str> = command.split(' ').collect();
-    report.shown(command, &node.netns().sh(words[0], &words[1..]));
+    // The checks below report a missing ClusterIP or virtual server.
+    if let Ok(ip) = cluster.cluster_ip(node, "default", "web-svc-cip") {
+        let command = command.replace("{ip}", &ip.to_string());
+        let output = node.netns().output("sh", &["-c", &command]);
+        report.shown(&command, &String::from_utf8_lossy(&output.stdout));
+    }
     report.check(
         "web-svc-cip.yaml: curl",
         rows::cluster_ip_curl(cluster, node),
@@ -130,7 +134,7 @@ fn cluster_ip(report: &mut Report, cluster: &Cluster) {
         rows::cluster_ip_in_ipvsadm(cluster, node),
     );
     report.check(
-        &format!("web-svc-cip.yaml: the address {local}"),
+        &format!("web-svc-cip.yaml: the ClusterIP {local}"),
         rows::cluster_ip_on_dummy(cluster, node),
     );
     report.check(
@@ -158,16 +162,16 @@ fn from_outside(report: &mut Report, cluster: &Cluster) {
         rows::dns_lookup(cluster, true),
     );
     report.check(
-        "nginx-lb.yaml: port 80, the client's own address in the access log",
+        "nginx-lb.yaml: port 80, the client source IP in the access log",
         rows::ingress(cluster, false),
     );
     report.check(
-        "nginx-lb.yaml: port 443, the client's own address in the access log",
+        "nginx-lb.yaml: port 443, the client source IP in the access log",
         rows::ingress(cluster, true),
     );
     for (what, address) in [("web", WEB), ("DNS", DNS), ("ingress", INGRESS)] {
         report.check(
-            &format!("ARP: one MAC for the {what} address"),
+            &format!("ARP: one MAC for the {what} VIP"),
             rows::one_mac(cluster, address),
         );
     }
@@ -199,11 +203,11 @@ fn last_failure(attempts: &Attempts, since: Instant) -> Result<String, String> {
 
 /// Cuts the announcer of the web address off the LAN and kills its agent, during a stream of requests.
 fn failover(report: &mut Report, cluster: &mut Cluster) {
-    report.title("The announcing node dies");
+    report.title("The announcing node fails");
     let slow = wait::slowness();
     let pace = Duration::from_millis(20) * slow;
     let Ok(victim) = cluster.announcer(WEB.into()) else {
-        report.check("failover", Err("nobody announces the address".to_owned()));
+        report.check("failover", Err("no node announces the VIP".to_owned()));
         return;
     };
     let stream = Stream::start(&cluster.client.netns, SocketAddr::from((WEB, 80)), pace);
@@ -279,18 +283,18 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
             ))
         }
     });
-    let is_moved = report.check("the address moves to a living node", result);
+    let is_moved = report.check("the VIP moves to a healthy node", result);
     report.check(
-        "its pod gets no more connections",
+        "the failed node's pod gets no new connections",
         last_failure(&attempts, killed),
     );
     if is_moved {
         report.check(
-            "ARP: one MAC for the web address, another one now",
+            "ARP: one new MAC for the web VIP",
             rows::one_mac(cluster, WEB),
         );
         let all = wait::value(
-            "every address has a living announcer",
+            "healthy nodes announce all VIPs",
             Duration::from_secs(10),
             || {
                 ADDRESSES
@@ -303,7 +307,7 @@ fn failover(report: &mut Report, cluster: &mut Cluster) {
             },
         );
         report.check(
-            "the other shared addresses are announced too",
+            "the other shared VIPs are announced too",
             all.map(|()| String::new()),
         );
     }
