@@ -36,13 +36,13 @@ def panels(kept):
     services = f"{SERVICES:,} Services, both with nftables; shorter is better"
     movers = ["ferrolb, direct forwarding", "ferrolb, nat", "MetalLB and kube-proxy"]
     return [
-        ("Fail-over after a node dies", f"{ADDRESSES} addresses on three nodes; shorter is better",
+        ("Failover after a node failure", f"{ADDRESSES} VIPs on three nodes; shorter is better",
          list(map(failover, ["ferrolb", "MetalLB"], speakers))),
-        ("Start, until Services answer", services, proxies(lambda line: line["served_s"] * 1000, seconds)),
-        ("Change of one endpoint", services, proxies(lambda line: line["endpoint_ms"]["median"], ms)),
+        ("Startup, until Services respond", services, proxies(lambda line: line["served_s"] * 1000, seconds)),
+        ("Endpoint update", services, proxies(lambda line: line["endpoint_ms"]["median"], ms)),
         ("Memory", services, proxies(lambda line: line["memory_mib"], mib)),
-        ("Share of a core while idle", services, proxies(lambda line: line["idle_cores"], percent)),
-        ("Connections that outlast moves of their address", f"of {CONNECTIONS:,}; longer is better",
+        ("Idle CPU, of one core", services, proxies(lambda line: line["idle_cores"], percent)),
+        ("Connections that survive VIP moves", f"of {CONNECTIONS:,}; longer is better",
          list(map(lasting, movers, moves))),
     ]
 

@@ -6,7 +6,7 @@ from .units import mib, ms, percent, rounded, seconds, span
 
 SPEAKERS = ["ferrolb", "metallb"]
 NFTABLES = ["ferrolb nftables", "kube-proxy nftables"]
-COSTS = ["start", "one changed endpoint, median", "memory", "idle"]
+COSTS = ["startup", "endpoint update, median", "memory", "idle CPU"]
 
 
 def failover(kept):
@@ -15,8 +15,8 @@ def failover(kept):
     deaths = len(times[0])
     moves = [line["moves_after_returns"] / deaths for line in both]
     yield "", "ferrolb", "MetalLB"
-    yield f"Time until the last address is announced again, in {deaths} deaths", *map(span, times)
-    yield "Addresses that move when the node is back", *(f"{rounded(mean)} on average" if mean else "none" for mean in moves)
+    yield f"Time until the last VIP is announced again, in {deaths} node failures", *map(span, times)
+    yield "VIPs that move when the node returns", *(f"{rounded(mean)} on average" if mean else "none" for mean in moves)
     yield "Memory of the agent without its proxy, and of MetalLB's speaker", *(mib(line["resident_mib"]) for line in both)
 
 
@@ -24,21 +24,21 @@ def outage(kept):
     ours = some(kept["outage"], fault=None, peers=None)
     ours.sort(key=lambda line: (line["services"], line["forwarding"] != "nat"))
     theirs = some(kept["outage"], peers="MetalLB and kube-proxy")
-    yield "source ports", "a node dies under", "deaths", "until the last new connection that fails, median", "longest"
+    yield "source ports", "setup", "node failures", "time to the last failed new connection, median", "longest"
     for line in sorted(ours + theirs, key=lambda line: line["ports"]):
         name = line.get("peers") or f"ferrolb with `{line['forwarding']}`"
         if line.get("services"):
-            name += f", and {line['services']:,} Services that have an endpoint there"
+            name += f", and {line['services']:,} Services with an endpoint on the failed node"
         times = line["deaths_ms"]
         yield line["ports"], name, str(len(times)), seconds(median(times)), seconds(max(times))
 
 
 def bgp(kept):
     sizes = sorted(line["addresses"] for line in some(kept["bgp"], speaker="ferrolb"))
-    yield "", "addresses", "ferrolb", "MetalLB"
+    yield "", "VIPs", "ferrolb", "MetalLB"
     for label, field, unit in [
-        ("Start, until the router has all routes", "start_ms", seconds),
-        ("One more Service, until the router has it, median", "one_more_ms", ms),
+        ("Startup, until the router has all routes", "start_ms", seconds),
+        ("A new Service, until the router has its route, median", "one_more_ms", ms),
         ("Memory", "resident_mib", mib),
     ]:
         for size in sizes:
@@ -47,11 +47,11 @@ def bgp(kept):
 
 def control_plane(kept):
     programs = ["ferrolb", "keepalived"]
-    yield "what happens to the holder", "rounds", *programs
+    yield "fault on the VIP's node", "rounds", *programs
     for label, row in [
-        ("Its machine dies", "the machine dies"),
-        ("Its API server is killed", "its API server is killed"),
-        ("Its API server turns unready", "its API server turns unready"),
+        ("The machine fails", "the machine dies"),
+        ("The API server is killed", "its API server is killed"),
+        ("The API server becomes unready", "its API server turns unready"),
     ]:
         both = compared(kept["control-plane"], "program", programs, row=row)
         yield label, str(both[0]["rounds"]), *(f"{ms(line['median_ms'])} ({rounded(line['longest_ms'])})" for line in both)
@@ -91,16 +91,16 @@ def budgets(kept):
     yield "", "budget", "measured"
     for label, budget, unit, value in [
         ("Resident memory", 100, " MiB", line["memory_mib"]),
-        ("Start, until the Services answer", 5, " s", line["served_s"]),
-        ("Processor while nothing changes", 1, "% of a core", line["idle_cores"] * 100),
+        ("Startup, until the Services respond", 5, " s", line["served_s"]),
+        ("Idle CPU", 1, "% of a core", line["idle_cores"] * 100),
     ]:
         yield label, f"{budget}{unit}", rounded(value) + unit + (", over the budget" if value > budget else "")
 
 
 def busy(kept):
     subjects = {"nat": "`nat`", "direct": "`direct`", "kube-proxy": "kube-proxy"}
-    yield ("connections", "datapath and forwarding", "one changed endpoint, 99th percentile", "a node dies, longest",
-           "memory above an empty node: at most, and afterwards", "processor while quiet")
+    yield ("connections", "datapath and forwarding", "endpoint update, 99th percentile", "longest outage after a node failure",
+           "memory above an empty node: peak and final", "idle CPU")
     for line in sorted(some(kept["busy"]), key=lambda it: (it["connections"], it["datapath"] == "ipvs", list(subjects).index(it["proxy"]))):
         datapath = line["datapath"].replace("ipvs", "IPVS") + (" in the VM" if line["in"] == VM["in"] else "")
         deaths, more = line["deaths_ms"], line["more_mib"]
@@ -118,7 +118,7 @@ def moves(kept):
     for label, find, stack, proxy, size in [
         ("ferrolb with nftables", some, "ferrolb", "nftables", 10_000),
         ("with IPVS", matching, "ferrolb", "ipvs", 500),
-        ("ferrolb beside kube-proxy", matching, "beside", "nftables", 10_000),
+        ("ferrolb alongside kube-proxy", matching, "beside", "nftables", 10_000),
         ("MetalLB and kube-proxy", some, "metallb", "nftables", 10_000),
     ]:
         if lines := find(kept["moves"], stack=stack, proxy=proxy, size=size):
@@ -129,21 +129,21 @@ def moves(kept):
         "moves": "{} planned moves",
         "upgrades": "every agent or speaker restarts in turn",
         "pauses": "{} pauses of the owner, of 1 to 4 s",
-        "rollouts": "{} roll-outs under Local, before their pods end",
-        "reloads": "{} reloads of the owner's firewall",
-        "stalls": "{} stalls of its agent, with `--timer-scale 0.5`",
+        "rollouts": "{} rollouts with `externalTrafficPolicy: Local`, before the pods exit",
+        "reloads": "{} firewall reloads on the owner",
+        "stalls": "{} stalls of the owner's agent, with `--timer-scale 0.5`",
     }.items():
         events = one(ours, row=row)["events"]
         yield label.format(events), *("".join(broken(line, events) for line in matching(lines, row=row)) for lines in columns.values())
 
 
 def direct(kept):
-    yield "what happens", "broken connections", "longest wait of a connection, 99th percentile"
+    yield "event", "broken connections", "longest stall per connection, 99th percentile"
     for row, label in {
         "no move": "nothing, for 15 s",
         "moves": "{moves} planned moves",
         "crash": "the owner crashes",
-        "changes": "pods and nodes come and go, the address moves, and a node is switched off",
+        "changes": "pods and nodes come and go, the VIP moves, and a node is switched off",
         "all agents restart 10 times": "all agents restart at once, ten times",
         "50 changes of a router's next hops": "a BGP router changes its next hops 50 times",
         "random steps": "{steps} random steps",
@@ -162,7 +162,7 @@ def traffic(lines, labels):
     yield "routing alone", "none", *speeds(compared(lines, "proxy", ["no proxy", *labels], through="ClusterIP")[0])
     for through in ["ClusterIP", "load-balancer address"]:
         for line in compared(lines, "proxy", labels, through=through):
-            yield f"a {through}", labels[line["proxy"]], *speeds(line)
+            yield f"a {through}".replace("address", "IP"), labels[line["proxy"]], *speeds(line)
 
 
 def traffic_nftables(kept):
@@ -182,7 +182,7 @@ def frames(kept):
 
 def probes(kept):
     labels = {"none": "none", "tcpSocket": "`tcpSocket`", "HTTP": "`httpGet`", "HTTPS": "`httpGet` with HTTPS"}
-    yield "probe", "share of one core", "memory"
+    yield "probe", "CPU, of one core", "memory"
     for line in compared(kept["probes"], "probe", labels):
         yield labels[line["probe"]], percent(line["percent_of_a_core"] / 100), mib(line["mib"])
 
