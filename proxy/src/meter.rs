@@ -124,22 +124,22 @@ impl Meter {
         for (name, help, durations) in [
             (
                 "sync_proxy_rules_duration_seconds",
-                "How long a pass took",
+                "Duration of a proxy sync",
                 &self.all,
             ),
             (
                 "sync_full_proxy_rules_duration_seconds",
-                "How long a pass over everything took",
+                "Duration of a full proxy sync",
                 &self.full,
             ),
             (
                 "sync_partial_proxy_rules_duration_seconds",
-                "How long a pass over what changed took",
+                "Duration of a partial proxy sync",
                 &self.partial,
             ),
             (
                 "conntrack_reconciler_sync_duration_seconds",
-                "How long it took to find connections of UDP that are older than their Service",
+                "Time taken to find and delete stale UDP, SCTP or TCP conntrack entries",
                 &self.flows,
             ),
         ] {
@@ -148,12 +148,12 @@ impl Meter {
         for (name, help, gauge) in [
             (
                 "sync_proxy_rules_last_timestamp_seconds",
-                "When the last complete pass ended",
+                "Time at which the last complete sync ended",
                 &self.last,
             ),
             (
                 "sync_proxy_rules_last_queued_timestamp_seconds",
-                "When the last change arrived",
+                "Time at which the last change was queued",
                 &self.queued,
             ),
         ] {
@@ -161,28 +161,28 @@ impl Meter {
         }
         kube.register(
             "network_programming_duration_seconds",
-            "From the change of a Pod or Service until it was in the kernel",
+            "Latency from a Pod or Service change until it is programmed in the kernel",
             self.programming.clone(),
         );
         kube.register(
             "sync_proxy_rules_endpoint_changes",
-            "Changes of EndpointSlices",
+            "EndpointSlice changes",
             self.endpoint_changes.clone(),
         );
         kube.register(
             "sync_proxy_rules_service_changes",
-            "Changes of Services",
+            "Service changes",
             self.service_changes.clone(),
         );
         for (name, help, gauge) in [
             (
                 "sync_proxy_rules_endpoint_changes_pending",
-                "Changes of EndpointSlices that no pass has processed yet",
+                "EndpointSlice changes that are not yet synced",
                 &self.endpoint_pending,
             ),
             (
                 "sync_proxy_rules_service_changes_pending",
-                "Changes of Services that no pass has processed yet",
+                "Service changes that are not yet synced",
                 &self.service_pending,
             ),
         ] {
@@ -195,7 +195,7 @@ impl Meter {
         );
         kube.register(
             "conntrack_reconciler_deleted_entries",
-            "Connections of UDP that were ended because they are older than their Service",
+            "Stale UDP, SCTP and TCP conntrack entries that were deleted",
             self.flows_ended.clone(),
         );
         let ours = registry.sub_registry_with_prefix("ferrolb_proxy");
@@ -206,22 +206,22 @@ impl Meter {
         );
         ours.register(
             "kernel_refusals",
-            "Passes in which the kernel refused an operation",
+            "Syncs in which the kernel rejected an operation",
             self.refused.clone(),
         );
         ours.register(
             "repairs",
-            "How often the proxy restored something that somebody else had removed",
+            "Repairs of kernel state that another process removed",
             self.repairs.clone(),
         );
         ours.register(
             "steered_packets",
-            "Packets of clients that direct forwarding passed to another node",
+            "Client packets that direct forwarding steered to another node",
             self.steered.clone(),
         );
         ours.register(
             "second_chances",
-            "Packets that their target did not know, and offered to the other nodes",
+            "Packets that matched no connection on their target node and were offered to the other nodes",
             self.second_chances.clone(),
         );
         ours.register(
@@ -237,27 +237,27 @@ impl Meter {
         drop(self.table_usage.get_or_create(&[("table", "conntrack")]));
         ours.register(
             "table_usage_ratio",
-            "How full a table of the kernel is that connections fill",
+            "Utilisation of a kernel table that tracks connections",
             self.table_usage.clone(),
         );
         ours.register(
             "kube_proxy_runs",
-            "1 if kube-proxy has written its rules beside this proxy, until they are removed",
+            "1 if kube-proxy has written its rules alongside this proxy, until they are removed",
             self.kube_proxy.clone(),
         );
         ours.register(
             "unprogrammed_services",
-            "Services that are not completely in the kernel",
+            "Services that are not fully programmed in the kernel",
             self.unprogrammed.clone(),
         );
         ours.register(
             "missing_schedulers",
-            "IPVS schedulers that Services ask for and the kernel lacks",
+            "IPVS schedulers that Services request but the kernel is missing",
             self.lacking.clone(),
         );
         ours.register(
             "unknown_schedulers",
-            "Services that ask for a scheduler that does not exist",
+            "Services that request an unknown scheduler",
             self.unknown_schedulers.clone(),
         );
         registry

@@ -42,8 +42,8 @@ impl Proxy {
     pub async fn open(kind: Kind, linux: LinuxConfig) -> Result<Self, datapath::Error> {
         let kernel = Box::new(LinuxKernel::open(kind, linux.clone()).await?);
         let steering = LinuxSteeringKernel::open(linux.meter.clone()).await;
-        let steering =
-            steering.inspect_err(|error| tracing::debug!(%error, "no direct forwarding"));
+        let steering = steering
+            .inspect_err(|error| tracing::debug!(%error, "direct forwarding is unavailable"));
         Ok(Self {
             kind,
             kernel,
@@ -132,11 +132,11 @@ async fn complete_switch(
         match removed {
             Ok(false) => break,
             Ok(true) => {
-                tracing::info!(?datapath, "removed the datapath that this node had before");
+                tracing::info!(?datapath, "removed this node's previous datapath");
                 break;
             }
             Err(error) => {
-                tracing::warn!(?datapath, %error, "the datapath that this node had before could not be removed; trying again")
+                tracing::warn!(?datapath, %error, "cannot remove this node's previous datapath; retrying")
             }
         }
         tokio::time::sleep(retry).await;

@@ -67,7 +67,7 @@ impl Accounting {
 }
 
 fn warn(error: &KernelError) {
-    tracing::warn!(%error, "the connections of Services are not counted");
+    tracing::warn!(%error, "cannot count Service connections");
 }
 
 async fn count(

@@ -81,7 +81,7 @@ impl<B: Backend> Datapath for B {
     async fn tune(&mut self, planner: &Planner) {
         self.kernel().tune(planner.state().proxy());
         if let Err(error) = self.kernel().correct_settings().await {
-            tracing::warn!(%error, "the timeouts and limits of the KubeProxyConfiguration could not be set; trying again at the next audit");
+            tracing::warn!(%error, "cannot set the KubeProxyConfiguration's timeouts and limits; retrying at the next audit");
         }
     }
 
@@ -170,7 +170,8 @@ impl<B: Backend> Datapath for B {
         let (reconciler, inspector) = self.parts();
         let flushed = reconciler.recent_damage().map(B::describe).map(|(objects, causes)| {
             let text = format!(
-                "something on this node has just removed or replaced {objects}. ferrolb repairs that at once, but connections may have failed. Look for {causes}"
+                "something on this node has just removed or replaced {objects}. ferrolb repairs the damage immediately, but connections \
+                 may have failed. Look for {causes}"
             );
             proxy_problem(kinds::FLUSHED, &text)
         });

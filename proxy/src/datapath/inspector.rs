@@ -84,7 +84,7 @@ impl Inspector {
                     }
                 }
             }
-            Err(error) => tracing::warn!(%error, "the clients with affinity could not be checked"),
+            Err(error) => tracing::warn!(%error, "cannot check the session affinity entries"),
         }
     }
 
@@ -92,7 +92,7 @@ impl Inspector {
         match kernel.leftovers().await {
             Ok(found) => self.meter.kube_proxy_runs(self.kube_proxy.observe(found)),
             Err(error) => {
-                tracing::warn!(%error, "it is not known whether kube-proxy left anything in this kernel");
+                tracing::warn!(%error, "cannot check the kernel for kube-proxy leftovers");
             }
         }
     }
@@ -116,7 +116,7 @@ impl Inspector {
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "the counters of the kernel could not be read");
+                tracing::warn!(%error, "cannot read the kernel's traffic counters");
                 false
             }
         }
@@ -139,7 +139,9 @@ impl Inspector {
         self.meter.traffic(all.iter().filter_map(of_service));
         match self.read_losses(kernel, held, planner).await {
             Ok(()) => self.meter.losses(self.losses.alarm_legs()),
-            Err(error) => tracing::warn!(%error, "it is not known whether new connections succeed"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot determine whether new connections succeed")
+            }
         }
     }
 
@@ -154,7 +156,7 @@ impl Inspector {
         let now = Instant::now().into_std();
         let attempts = kernel.attempts().await?;
         let chains = kernel.strict_chains().await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "the packet filters of this node cannot be read");
+            tracing::warn!(%error, "cannot read this node's firewall rules");
             Vec::new()
         });
         let hazard = self.full_conntrack.clone().or(self.kube_proxy.problem());
@@ -204,15 +206,15 @@ fn describe(failure: AffinityFailure) -> (&'static str, &'static str) {
     match failure {
         AffinityFailure::Crowded => (
             kinds::TOO_MANY_CLIENTS,
-            "more clients have come to Services with sessionAffinity ClientIP than this node can remember, so it has forgotten them. One \
-             that uses several addresses of a Service (with nftables: any) may get another endpoint. If this repeats, shorten \
-             sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from forged addresses",
+            "Services with sessionAffinity ClientIP had more clients than this node can track, so the affinity entries were flushed. A \
+             client that uses several IPs of a Service (with nftables: any client) may get another endpoint. If this repeats, shorten \
+             sessionAffinityConfig.clientIP.timeoutSeconds, and look for a flood from spoofed source IPs",
         ),
         AffinityFailure::Marked => (
             kinds::MARKED_CONNECTIONS,
-            "a rule of somebody else marks connections to Services with sessionAffinity ClientIP. A client keeps its endpoint at each \
-             address, but may reach another one at another address of the Service. If that matters, find the rule (`ct mark set` in \
-             `nft list ruleset`, or CONNMARK in `iptables-save`), and let it skip these Services",
+            "a third-party rule marks connections to Services with sessionAffinity ClientIP. A client keeps its endpoint at each Service \
+             IP, but may reach different endpoints through different IPs. If that matters, find the rule (`ct mark set` in `nft list \
+             ruleset`, or CONNMARK in `iptables-save`), and exclude these Services from it",
         ),
     }
 }

@@ -34,11 +34,11 @@ pub async fn count(config: &LinuxConfig) -> Result<Vec<(String, usize)>, KernelE
     let has_link = links.exists().await?;
     let routed = LocalRoutes::open()?.read().await?.0;
     let addresses = bound.union(&astray).count() + routed.len();
-    add("removed local addresses of Services", addresses);
+    add("removed local Service IPs", addresses);
     add(&format!("removed the interface {LINK}"), has_link.into());
     let sysctls = Sysctls::new(config.net_sysctls.clone(), &config.state_dir);
     add("restored sysctls", sysctls.count_changed());
     let timeouts = Record::new(config.state_dir.join(TIMEOUTS)).load();
-    add("restored timeouts of IPVS", timeouts.map_or(0, |t| t.len()));
+    add("restored IPVS timeouts", timeouts.map_or(0, |t| t.len()));
     Ok(all)
 }

@@ -5,9 +5,9 @@ use ferrolb_api::problem::{Problem, kinds};
 use crate::kube_proxy::leftovers::Leftovers;
 use crate::snapshot::{KUBE_PROXY_REASON, proxy_problem};
 
-const KUBE_PROXY_RUNS: &str = "kube-proxy has written its rules on this node while ferrolb runs, so both decide about traffic to Services and \
-                               connections may fail. An upgrade of the cluster may have brought it back: stop it for good, as the \
-                               installation guide says, then remove its rules with `ferrolb migrate clean --yes`";
+const KUBE_PROXY_RUNS: &str = "kube-proxy has written its rules on this node while ferrolb runs, so both proxies handle Service traffic and connections may fail. A \
+ cluster upgrade may have reinstalled kube-proxy: disable it permanently, as described in the installation guide, then remove its rules \
+ with `ferrolb migrate clean --yes`";
 
 /// Distinguishes leftover kube-proxy rules from the rules of a running kube-proxy.
 #[derive(Debug, Default)]

@@ -20,7 +20,9 @@ pub async fn leftover_table() -> Result<Option<String>, KernelError> {
         let name = table.title();
         if Nft::open(table)?.exists().await? {
             return Ok(Some(format!(
-                "ferrolb's own proxy has left the table `{name}`, which still handles the traffic of Services and is not updated. An agent removes it once the other proxy answers at its health port. Without such a port, stop the agent and run `ferrolb cleanup`, with --keep-ipvs if the other proxy uses IPVS"
+                "ferrolb's own proxy has left the table `{name}`, which still handles Service traffic but is no longer updated. An agent \
+                 removes the table once the other proxy responds on its health port. Without such a port, stop the agent and run `ferrolb \
+                 cleanup`, with --keep-ipvs if the other proxy uses IPVS"
             )));
         }
     }

@@ -70,7 +70,7 @@ impl Sysctls {
         // Tie an earlier version's `sysctls.json` to this boot. A write error matters only once a sysctl changes.
         let _ = self.record.note([]);
         self.set_all(conntrack, |sysctl, error| {
-            tracing::warn!(sysctl, %error, "this kernel setting could not be changed");
+            tracing::warn!(sysctl, %error, "cannot set an optional sysctl");
         })
         .map(drop)
     }
@@ -106,10 +106,10 @@ impl Sysctls {
         // `all/disable_ipv6` is irrelevant. The kernel refuses a route by the value of its interface (`fib6_nh_init`).
         let disabled = files::read(&self.net.join(format!("ipv6/conf/{link}/disable_ipv6")));
         let hint = if !self.net.join("ipv6").exists() {
-            "it was booted with ipv6.disable=1, or built without IPv6. Boot it with IPv6".to_owned()
+            "the kernel was booted with ipv6.disable=1, or built without IPv6. Boot the node with IPv6".to_owned()
         } else if disabled.is_ok_and(|value| value != "0") {
             format!(
-                "the sysctl net.ipv6.conf.{link}.disable_ipv6 turns it off, and follows those of `all` and `default`. Set \
+                "the sysctl net.ipv6.conf.{link}.disable_ipv6 disables IPv6, and follows the values for `all` and `default`. Set \
                  net.ipv6.conf.all.disable_ipv6=0"
             )
         } else {

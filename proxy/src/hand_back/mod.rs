@@ -46,6 +46,6 @@ impl Default for Status {
 /// Removes the previous agent's hand-back tables. Errors are only logged: an agent without permission has no tables of its own.
 pub async fn switch_off() {
     if let Err(error) = kernel::remove().await {
-        tracing::debug!(%error, "the tables of hand-back were not removed");
+        tracing::debug!(%error, "cannot remove the hand-back tables");
     }
 }

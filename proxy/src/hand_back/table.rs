@@ -243,13 +243,14 @@ impl<S: Socket> HandBackTable<S> {
 
 pub(super) fn unavailable(error: &KernelError) -> String {
     let why = match error {
-        KernelError::Permission { .. } => "the agent lacks CAP_NET_ADMIN".to_owned(),
+        KernelError::Permission { .. } => "the agent is missing CAP_NET_ADMIN".to_owned(),
         KernelError::Missing { .. } => {
             "the kernel needs nft_hash, and either nft_fwd_netdev or nft_ct, nft_dup_ipv4 and nft_dup_ipv6".to_owned()
         }
         other => other.to_string(),
     };
     format!(
-        "{HAND_BACK_NOTE} is unavailable, so VIP moves to and from the node reset connections ({why}): correct that, or accept it with --no-hand-back"
+        "{HAND_BACK_NOTE} is unavailable, so VIP moves to and from the node reset connections ({why}): fix the cause, or accept the \
+         resets with --no-hand-back"
     )
 }

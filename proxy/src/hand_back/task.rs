@@ -217,6 +217,6 @@ fn end_count(
         Err(error) => error.to_string(),
     };
     Some(format!(
-        "the connections of former addresses cannot be counted ({error}): load the module nf_conntrack_netlink"
+        "connections to previously owned VIPs cannot be counted ({error}): load the module nf_conntrack_netlink"
     ))
 }

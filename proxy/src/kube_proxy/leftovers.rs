@@ -109,8 +109,8 @@ impl Leftovers {
     /// The problem text that a node reports for these leftovers. `None` if there are none.
     pub fn problem(&self) -> Option<String> {
         let parts = [
-            (self.tables.len(), "tables of nftables"),
-            (self.chains.len(), "chains of iptables"),
+            (self.tables.len(), "nftables tables"),
+            (self.chains.len(), "iptables chains"),
             (self.sets.len(), "IP sets"),
         ];
         let parts = parts.iter().filter(|(count, _)| *count > 0);
@@ -119,8 +119,8 @@ impl Leftovers {
             .collect();
         (!parts.is_empty()).then(|| {
             format!(
-                "kube-proxy left {} in this kernel, and they still affect traffic to Services: make sure that it does not run here, then \
-                 remove them with `ferrolb migrate clean --yes`",
+                "kube-proxy left {} in this kernel, and they still affect traffic to Services: make sure that kube-proxy is not running \
+                 on this node, then remove them with `ferrolb migrate clean --yes`",
                 parts.join(", ")
             )
         })

@@ -21,8 +21,8 @@ pub enum KernelError {
     },
     /// The IPVS scheduler is neither built in nor a module that can be loaded.
     #[error(
-        "the kernel has no IPVS scheduler {name}: load it with `modprobe ip_vs_{name}`, or name another one in ipvs.scheduler of the \
-         KubeProxyConfiguration; Services are not served until then"
+        "the kernel has no IPVS scheduler {name}: load it with `modprobe ip_vs_{name}`, or choose another scheduler in ipvs.scheduler of \
+         the KubeProxyConfiguration; Services are not served until then"
     )]
     NoScheduler {
         /// The IPVS scheduler's name.
@@ -38,22 +38,20 @@ pub enum KernelError {
     },
     /// The kernel did not answer a request.
     #[error(
-        "{what}: the kernel did not answer, so it is not known whether this was done; the kernel is read again"
+        "{what}: the kernel did not answer, so the result is unknown; rereading the kernel state"
     )]
     Unanswered {
         /// A description of the unanswered operation and its object.
         what: String,
     },
     /// The operation was not sent, because the kernel did not answer an earlier one.
-    #[error(
-        "{what}: not done, because the kernel did not answer an earlier request; it is tried again"
-    )]
+    #[error("{what}: skipped, because the kernel did not answer an earlier request; retrying")]
     Unsent {
         /// A description of the unsent operation and its object.
         what: String,
     },
     /// The kernel's reply could not be decoded.
-    #[error("{what}: unexpected answer of the kernel: {detail}")]
+    #[error("{what}: unexpected reply from the kernel: {detail}")]
     Protocol {
         /// The operation whose reply was malformed.
         what: String,

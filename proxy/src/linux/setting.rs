@@ -16,8 +16,8 @@ impl std::fmt::Display for CorrectedSetting {
         let Self { what, was, is } = self;
         write!(
             f,
-            "{what} was {was} and is {is} again: something else on this node changes it, and connections may fail while it is wrong. Find out what changes it, \
-             and stop that"
+            "{what} was {was} and is {is} again: something else on this node changes it, and connections may fail while it is wrong. Find \
+             and stop the process that changes the setting"
         )
     }
 }

@@ -68,7 +68,7 @@ impl<'a> Evidence<'a> {
             && let Some(ip) = ips.find(|ip| self.held.addresses.contains(ip))
         {
             return Some(format!(
-                "{ip} is the address of a Service, which cannot be an endpoint: name the pods of that Service instead"
+                "{ip} is a Service IP, which cannot be an endpoint: list that Service's pods instead"
             ));
         }
         if let (Leg::Beyond, Some(node)) = (finding.leg, &finding.node)
@@ -113,15 +113,15 @@ impl<'a> Evidence<'a> {
                 "Look for a firewall or a NetworkPolicy on this node, and for a missing route to the endpoint"
             }
             Leg::Beyond if is_udp => {
-                "That is right for a Service that only receives, or ignores strangers. Otherwise check that the endpoint listens on that port, \
-                 and look for a firewall or a NetworkPolicy on its node"
+                "This is expected if the Service only receives, or ignores unknown clients. Otherwise check that the endpoint listens on \
+                 that port, and look for a firewall or a NetworkPolicy on its node"
             }
             Leg::Beyond => {
-                "Check that the endpoint listens on that port, and look for a firewall or a NetworkPolicy on its node, and for a route \
-                 that takes its answers past this node"
+                "Check that the endpoint listens on that port, and look for a firewall or a NetworkPolicy on its node, and for a return \
+                 route that bypasses this node"
             }
             Leg::Back => {
-                "Look for a firewall on this node, and at its route to the client. A port scan or forged source addresses look the same"
+                "Look for a firewall on this node, and check the node's route to the client. A port scan or spoofed source IPs look the same"
             }
         };
         match &self.hazard {

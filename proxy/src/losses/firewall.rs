@@ -98,7 +98,7 @@ impl Firewall<'_> {
         let advice = match self.advice(packets, services, pods) {
             Some(advice) => advice,
             None if (packets, self.datapath) == (Packets::Requests, Kind::Ipvs) => {
-                "Check which rules for INPUT drop this traffic (`nft list ruleset`), and allow traffic to the addresses on kube-ipvs0".to_owned()
+                "Check which INPUT rules drop this traffic (`nft list ruleset`), and allow traffic to the Service IPs on kube-ipvs0".to_owned()
             }
             // An explicit drop rule for node ports is intended, and one after DNAT may be a NetworkPolicy.
             None => return None,
@@ -106,14 +106,15 @@ impl Firewall<'_> {
         let family = self.family;
         let dropped = "but this node drops every attempt, probably in a packet filter";
         Some(match packets {
-            Packets::Requests => format!(
-                "clients try to connect to {family} addresses of Services, {dropped}. {advice}"
-            ),
+            Packets::Requests => {
+                format!("clients try to connect to {family} Service IPs, {dropped}. {advice}")
+            }
             Packets::NodePorts => {
                 format!("clients try to connect to {family} node ports, {dropped}. {advice}")
             }
             Packets::Replies => format!(
-                "this node sends {family} connections to endpoints, but those of most Services get no answer, probably because of a packet filter. {advice}"
+                "this node sends {family} connections to endpoints, but connections to most Services get no answer, probably because of a \
+                 packet filter. {advice}"
             ),
         })
     }
@@ -127,7 +128,7 @@ pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
         To::Ranges(services)
     };
     format!(
-        "no client has passed the firewall of this node lately. If clients get no answer, it may be the cause. {}",
+        "no client has passed this node's firewall recently. If clients get no answer, the firewall may be the cause. {}",
         Vec::from_iter(chains.iter().map(|c| described(c, to))).join(". ")
     )
 }
@@ -140,8 +141,8 @@ pub fn in_the_way_of(datapath: Kind, chains: &[StrictChain]) -> Option<String> {
         (Kind::Nftables, _) => None,
         (Kind::Ipvs, HookPoint::Forward) => Some(described(chain, To::Ranges(&[]))),
         (Kind::Ipvs, _) => Some(format!(
-            "Chain {} of table {} {} drops everything that its rules do not accept; with IPVS, allow traffic to the addresses of Services \
-             and pods there",
+            "Chain {} of table {} {} drops everything that its rules do not accept; with IPVS, allow traffic to Service and pod IPs in \
+             that chain",
             chain.chain, chain.family, chain.table
         )),
     };
@@ -183,8 +184,7 @@ fn described(c: &StrictChain, to: To<'_>) -> String {
         _ => String::new(),
     };
     format!(
-        "Chain {chain} of {owner} drops everything that its rules do not accept; allow the traffic of Services, for example with \
-             `{}`{rest}",
+        "Chain {chain} of {owner} drops everything that its rules do not accept; allow Service traffic, for example with `{}`{rest}",
         remedy(c, to)
     )
 }

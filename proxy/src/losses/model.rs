@@ -228,7 +228,7 @@ impl LossModel {
         let more = alarms.count();
         if more > 0 {
             let text =
-                format!("{more} more Services lose new connections: `ferrolb explain` says where");
+                format!("{more} more Services lose new connections: `ferrolb explain` shows where");
             problems.push(proxy_problem(LOST_CONNECTIONS, &text));
         }
         self.alarms = problems;

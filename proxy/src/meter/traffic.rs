@@ -90,7 +90,7 @@ impl Collector for ServiceTraffic {
         }
         let left_out = carried.len().saturating_sub(MAX_SERVICES_WITH_METRICS);
         let gauge = ConstGauge::new(i64::try_from(left_out).unwrap_or(i64::MAX));
-        let help = "Services with traffic that are not shown, because there are too many";
+        let help = "Services with traffic that are omitted from the per-Service metrics, because there are too many";
         let line = encoder.encode_descriptor("services_left_out", help, None, MetricType::Gauge)?;
         gauge.encode(line)
     }

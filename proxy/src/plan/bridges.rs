@@ -9,10 +9,19 @@ use crate::snapshot::proxy_problem;
 use crate::state::State;
 use crate::surroundings::Bridge;
 
+/// The sysctl that passes bridged packets of `family` to netfilter.
+fn netfilter_sysctl(family: Family) -> &'static str {
+    if family == Family::V4 {
+        "net.bridge.bridge-nf-call-iptables"
+    } else {
+        "net.bridge.bridge-nf-call-ip6tables"
+    }
+}
+
 /// Reports pods on one bridge that cannot reach each other through a Service, because the bridged replies bypass netfilter.
 pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem> {
     if bridged_pods {
-        let text = "--bridged-pods has no effect, because this node has no bridge for pods and its Node has no podCIDR: leave it out";
+        let text = "--bridged-pods has no effect, because this node has no bridge for pods and its Node has no podCIDR: remove the flag";
         let is_idle = Family::ALL
             .iter()
             .all(|family| bridged_ranges(state, *family).is_empty());
@@ -35,14 +44,10 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
             families.find(|family| !bridge.filtered.contains(family))?,
         ))
     })?;
-    let tables = if family == Family::V4 {
-        "iptables"
-    } else {
-        "ip6tables"
-    };
+    let sysctl = netfilter_sysctl(family);
     let text = format!(
         "pods on the bridge {} get no answer from a Service whose endpoint is on the same bridge: load br_netfilter and set \
-         net.bridge.bridge-nf-call-{tables}=1, or start the agent with --bridged-pods",
+         {sysctl}=1, or start the agent with --bridged-pods",
         name.as_str()
     );
     (!state.proxy().masquerade_all).then(|| proxy_problem(kinds::UNFILTERED_BRIDGE, &text))
@@ -53,13 +58,15 @@ pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem
 /// not affected.
 pub(crate) fn filtered_lan(state: &State) -> Option<Problem> {
     let is_filtered = |bridge: &Bridge| is_lan(state, bridge) && !bridge.filtered.is_empty();
-    let (name, _) = state
+    let (name, bridge) = state
         .bridges()
         .iter()
         .find(|(_, bridge)| is_filtered(bridge))?;
+    let disable = |family: &Family| format!("{}=0", netfilter_sysctl(*family));
+    let sysctls = Vec::from_iter(bridge.filtered.iter().map(disable)).join(" and ");
     let text = format!(
-        "clients get no answer from endpoints on other nodes, because br_netfilter drops what comes in and goes out through the bridge {}. \
-         Use direct forwarding or externalTrafficPolicy Local, or set net.bridge.bridge-nf-call-iptables=0",
+        "clients get no answer from endpoints on other nodes, because br_netfilter drops packets that enter and leave through the bridge \
+         {}. Use direct forwarding or externalTrafficPolicy Local, or set {sysctls}",
         name.as_str()
     );
     let has_tunnel = state.links().any(|(_, link)| link.tunnel);

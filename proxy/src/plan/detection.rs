@@ -12,8 +12,8 @@ use super::ranges::merged;
 use crate::state::State;
 
 /// The warning text for the consequences when local traffic detection misses a pod.
-const FOLLOWS: &str = "connections of such pods to ClusterIPs are masqueraded, and a Service with externalTrafficPolicy Local serves them \
-                       only from endpoints of this node";
+const FOLLOWS: &str = "connections from such pods to ClusterIPs are masqueraded, and a Service with externalTrafficPolicy Local serves them only from local \
+ endpoints";
 
 #[doc(hidden)]
 pub use crate::compat::aliases::doubts;
@@ -65,8 +65,8 @@ pub fn warnings(state: &State, seen: &mut Seen) -> Vec<Problem> {
             Some((false, example)) => {
                 let texts: Vec<String> = ranges.iter().map(ToString::to_string).collect();
                 let text = format!(
-                    "{} contains none of the pods seen so far, such as {example}, so {FOLLOWS}: set clusterCIDR to the ranges of the \
-                     pods, or choose another detectLocalMode",
+                    "{} contains none of the pods seen so far, such as {example}, so {FOLLOWS}: set clusterCIDR to the pod CIDRs, or \
+                     choose another detectLocalMode",
                     texts.join(",")
                 );
                 said.push(warning(field, text));
@@ -91,7 +91,7 @@ pub fn no_node_ports(state: &State) -> Option<Problem> {
     (state.serves_node_ports() && is_unused).then(|| {
         let ranges: Vec<String> = limits().map(ToString::to_string).collect();
         let text = format!(
-            "{} contains no address of this node, so it serves no node ports in that family: add the range of its network",
+            "{} contains no address of this node, so the node serves no node ports in that family: add the node's subnet",
             ranges.join(",")
         );
         warning("nodePortAddresses", text)

@@ -72,9 +72,9 @@ impl fmt::Display for Reach {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::ClusterIp => "ClusterIP",
-            Self::LoadBalancer => "load-balancer address",
+            Self::LoadBalancer => "load-balancer IP",
             Self::NodePort => "node port",
-            Self::External => "external address",
+            Self::External => "external IP",
         })
     }
 }

@@ -79,54 +79,53 @@ impl Cause {
                 reach: theirs,
             } => {
                 let why = if *theirs < reach {
-                    format!("as its {theirs}, which takes precedence over a {reach}")
+                    format!("as its {theirs}, which takes precedence over this Service's {reach}")
                 } else {
                     "which was created first".to_owned()
                 };
                 format!(
-                    "port {port}/{protocol} of {addr} belongs to Service {holder}, {why}. Connections there go to {holder}. \
-                     Use another address or port"
+                    "port {port}/{protocol} of {addr} belongs to Service {holder}, {why}. Connections there go to {holder}. Use another \
+                     IP or port"
                 )
             }
             Self::Owned(owner) => {
                 let what = match owner {
                     Owner::Host(_) => {
-                        "Remove it from spec.externalIPs; once that host is gone, it can be added again"
+                        "Remove the IP from spec.externalIPs; you can add it again once that host is gone"
                     }
-                    _ => "Use an address that nobody else has",
+                    _ => "Choose an unused IP",
                 };
                 format!(
-                    "{addr} belongs to {owner}. It is not served, so that its owner stays reachable. {what}"
+                    "{addr} belongs to {owner}. The IP is not served, so that its owner stays reachable. {what}"
                 )
             }
             Self::Listener => format!(
-                "this node itself listens on port {port}/{protocol} of its address {addr}. Connections there go to the node. Use \
-                 another port, or stop what listens there"
+                "this node itself listens on port {port}/{protocol} of its address {addr}. Connections there go to the node. Use another \
+                 port, or stop the listening process"
             ),
             Self::Sources(ports) => format!(
-                "this node connects to others from the ports {} to {} of its address {addr} (net.ipv4.ip_local_port_range). If a Service \
-                 had port {port}/{protocol}, it would get the answers. It is not served there. Use a port outside of that range",
+                "this node uses the ports {} to {} of its address {addr} for outgoing connections (net.ipv4.ip_local_port_range). Port \
+                 {port}/{protocol} is not served on that IP, because the Service would capture the replies. Use a port outside that range",
                 ports.start(),
                 ports.end()
             ),
             Self::Unchecked => format!(
-                "this node could not yet find out whether {addr} belongs to somebody else. It is not served until then. If this lasts, the log of \
-                 the node says why"
+                "this node could not yet find out whether {addr} belongs to another host. The IP is not served until then. If this \
+                 persists, check the agent's log"
             ),
             Self::Off => format!(
-                "external addresses are switched off on this node (--external-ips=off). {addr} is not served. Use a Service of type \
-                 LoadBalancer"
+                "external IPs are disabled on this node (--external-ips=off). {addr} is not served. Use a Service of type LoadBalancer"
             ),
             Self::OutsidePools => format!(
-                "no address pool holds {addr}, and this node serves external addresses from pools only (--external-ips=pools). It is \
-                 not served. Use an address of a pool, or a Service of type LoadBalancer"
+                "no address pool contains {addr}, and this node serves external IPs from pools only (--external-ips=pools). The IP is not \
+                 served. Use an IP from a pool, or a Service of type LoadBalancer"
             ),
             Self::TooMany => format!(
-                "the Service wants more than {MAX_FRONTS_PER_SERVICE} combinations of address and port. From {addr}, port {port}/{protocol} on they are \
-                 not served. Split the Service"
+                "the Service has more than {MAX_FRONTS_PER_SERVICE} combinations of IP and port. Those from {addr}, port \
+                 {port}/{protocol} onwards are not served. Split the Service"
             ),
             Self::NoIpv6(why) => format!(
-                "this node serves no IPv6 address: {why}, or take IPv6 out of the Service. IPv4 is not affected"
+                "this node serves no IPv6 address: {why}, or remove IPv6 from the Service. IPv4 is not affected"
             ),
         }
     }
@@ -192,13 +191,13 @@ pub fn problems(service: &Service, plan: &ServicePlan) -> Vec<Problem> {
     let mut problems: Vec<Problem> = found.into_values().take(MAX_PROBLEMS_SHOWN).collect();
     if all > MAX_PROBLEMS_SHOWN {
         let more = all - MAX_PROBLEMS_SHOWN;
-        let text = format!("{more} more of its addresses and ports are refused");
+        let text = format!("{more} more of the Service's IPs and ports are refused");
         problems.push(about(service, text));
     }
     if let Some(limit) = plan.limited_to {
         let text = format!(
-            "it has more endpoints times addresses times ports than a node serves for one Service. Each of its ports uses {limit} \
-             endpoints on this node. Split the Service"
+            "the Service exceeds the limit on endpoints times IPs times ports. Each of its ports uses {limit} endpoints on this node. \
+             Split the Service"
         );
         problems.push(about(service, text).field("spec.ports"));
     }

@@ -230,7 +230,7 @@ impl<K: Target, R: From<Observed> + AsMut<Observed>> Reconciler<K, R> {
     /// Replaces the kernel errors that the status reports. A lasting error is logged once.
     pub(crate) fn set_errors(&mut self, errors: Vec<String>) {
         for error in errors.iter().filter(|error| !self.errors.contains(error)) {
-            tracing::warn!(%error, "the kernel did not do an operation; trying again");
+            tracing::warn!(%error, "a kernel operation failed; retrying");
         }
         self.errors = errors;
     }

@@ -32,7 +32,8 @@ pub(super) fn no_other_endpoint(
         .filter_map(|b| b.node.as_deref())
         .find(|node| state.is_unreachable(node))?;
     let text = format!(
-        "this node reaches none of its endpoints, such as those on node {}. They still get new connections, because no other endpoint is left",
+        "this node reaches none of the Service's endpoints, such as those on node {}. They still get new connections, because no other \
+         endpoint is left",
         shown(node)
     );
     let subject = Subject::object_of(Kind::Service, key.clone());
@@ -82,8 +83,8 @@ impl LeftOutIndex {
         self.nodes.iter().map(|(node, all)| {
             let named = abridged(all.keys(), MAX_NAMED_ENDPOINTS);
             let text = format!(
-                "it or its pods have not answered lately, so new connections leave out its endpoints ({named}) \
-                 wherever a Service has others. Check that node, and the pod network there and here"
+                "the node or its pods have not responded recently, so its endpoints ({named}) get no new connections if their Service has \
+                 other endpoints. Check that node, and the pod network on both nodes"
             );
             let (part, of) = (Part::Proxy, format!("node {}", shown(node)));
             Problem::new(Subject::Part { part, of }, Cause::reported(UNREACHABLE_NODE, text))

@@ -35,7 +35,8 @@ impl AssumedRange {
             .0
             .take_if(|range| places.any(|place| overlaps(range, place)))?;
         ownership.set_service_cidr(NAME, None);
-        tracing::info!(%range, "ClusterIPs share their default range with other addresses, so its unused addresses are not refused; --service-cidr sets another range");
+        tracing::info!(%range, "the default Service CIDR overlaps other addresses, so traffic to unallocated ClusterIPs is not rejected; set another range with \
+         --service-cidr");
         Some(range)
     }
 }

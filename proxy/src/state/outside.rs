@@ -167,8 +167,8 @@ impl Outside {
             if changed && !in_pool {
                 tracing::info!(
                     address = %addr,
-                    "another member answers for this externalIP, so this node leaves it to that member, unless that turns out to \
-                     announce it"
+                    "another member answers ARP or NDP for this externalIP, so this node does not serve the IP unless that member turns \
+                     out to announce it as a VIP"
                 );
             }
             if changed {

@@ -89,8 +89,9 @@ impl SurroundingsReader {
                 if self.unread.as_ref() != Some(&error) {
                     tracing::warn!(
                         %error,
-                        "the listening sockets of this node cannot be read, so no Service gets a port of the node's own addresses through \
-                         a pool or spec.externalIPs: mount /proc, or use a kernel with tcp_diag and udp_diag (CONFIG_INET_DIAG, CONFIG_INET_UDP_DIAG)"
+                        "cannot read this node's listening sockets, so no Service gets a port on a node IP through a pool or \
+                         spec.externalIPs: mount /proc, or use a kernel with tcp_diag and udp_diag (CONFIG_INET_DIAG, \
+                         CONFIG_INET_UDP_DIAG)"
                     );
                 }
                 self.unread = Some(error);

@@ -87,7 +87,7 @@ pub(crate) async fn run_with_peers(
     let ended = tokio::time::timeout(STOP_WITHIN, work).await;
     ended.unwrap_or_else(|_| {
         tracing::warn!(
-            "the kernel did not answer within {STOP_WITHIN:?}, so the proxy stops in the middle of a pass; the next start completes it"
+            "the kernel did not answer within {STOP_WITHIN:?}, so the proxy stops in the middle of a sync; the next start completes the sync"
         );
         Ok(())
     })
@@ -256,7 +256,7 @@ impl<D: Datapath> SyncLoop<D> {
 
     async fn set_nodes(&mut self, nodes: Nodes) {
         if nodes.own != self.planner.state().sources() {
-            tracing::info!(addresses = ?nodes.own, "this node has other addresses");
+            tracing::info!(addresses = ?nodes.own, "this node's IPs changed");
             self.datapath.set_node(&nodes.own);
         } else {
             // The kernel refuses routes whose source IP is missing, and that node IP may have come back.
@@ -345,8 +345,7 @@ impl<D: Datapath> SyncLoop<D> {
             }
             Err(error) => tracing::warn!(
                 %error,
-                "the addresses, routes and neighbours of this node could not be read; new external addresses wait until \
-                 the next audit"
+                "cannot read this node's addresses, routes and neighbours; new external IPs wait until the next audit"
             ),
         }
     }
@@ -380,7 +379,7 @@ impl<D: Datapath> SyncLoop<D> {
                 self.end_pass(pass, Scope::Everything, began);
             }
             Err(error) => {
-                tracing::warn!(%error, "the kernel could not be read; trying again");
+                tracing::warn!(%error, "cannot read the kernel state; retrying");
                 self.publish();
                 let now = Instant::now();
                 self.reporter.set_failing(true, now.into_std());

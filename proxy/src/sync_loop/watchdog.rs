@@ -41,8 +41,8 @@ impl Watchdog {
         self.seen = Some((turns, now));
         if self.is_stuck() && !was_stuck {
             tracing::warn!(
-                "one step of the proxy has lasted {STUCK_AFTER:?}, so changes of Services wait and /healthz fails: look at the \
-                 kernel's log and the node's load, and restart the agent if this goes on"
+                "one step of the proxy has lasted {STUCK_AFTER:?}, so Service changes are delayed and /healthz fails: check the kernel \
+                 log and the node's load, and restart the agent if this persists"
             );
         } else if was_stuck && !self.is_stuck() {
             tracing::info!("the proxy applies changes again");

@@ -72,7 +72,7 @@ fn each_filter_is_named_with_the_rule_to_add() {
         (
             &input,
             strict("ip", "filter", "INPUT", HookPoint::Input),
-            "Chain INPUT of table ip filter drops everything that its rules do not accept; allow the traffic of Services, for example with \
+            "Chain INPUT of table ip filter drops everything that its rules do not accept; allow Service traffic, for example with \
              `iptables -I INPUT -d 10.96.0.0/12,192.0.2.0/28 -j ACCEPT`",
         ),
         (
@@ -96,7 +96,7 @@ fn each_filter_is_named_with_the_rule_to_add() {
                 legacy: true,
                 ..strict("ip", "filter", "OUTPUT", HookPoint::Output)
             },
-            "accept; allow the traffic of Services, for example with `iptables-legacy -I OUTPUT -d 10.244.0.0/16 -j ACCEPT`",
+            "accept; allow Service traffic, for example with `iptables-legacy -I OUTPUT -d 10.244.0.0/16 -j ACCEPT`",
         ),
     ] {
         let said = problems(filtered, &[chain]);

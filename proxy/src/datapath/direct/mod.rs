@@ -99,7 +99,7 @@ impl<D: Datapath> Steered<D> {
             Ok(guard) => self.flush_guard = Some(guard),
             Err(error @ (KernelError::Missing { .. } | KernelError::Refused { .. })) => {
                 tracing::info!(
-                    "`nft flush ruleset` may reset connections here; preventing that needs Linux 5.12"
+                    "`nft flush ruleset` may reset connections on this node; the flush guard requires Linux 5.12"
                 );
                 tracing::debug!(%error, "the kernel refused the flush guard");
             }

@@ -10,13 +10,13 @@ use super::desired::{Desired, MAX_GROUPS};
 pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Option<Problem> {
     let status = desired.status(key)?;
     let (kind, text) = if !can_steer {
-        let text = "this node serves it without direct forwarding, because its kernel cannot pass frames on: load the modules \
-                    nft_fwd_netdev and nft_hash, and restart the node";
+        let text = "this node serves the Service without direct forwarding, because the kernel cannot forward frames: load the modules \
+         nft_fwd_netdev and nft_hash, and restart the node";
         (kinds::NO_DIRECT_FORWARDING, text.to_owned())
     } else if desired.is_over_limit(key) {
         let text = format!(
-            "this node does not steer its packets, because direct forwarding has room for {MAX_GROUPS} different sets of targets: give \
-             other Services the annotation ferrolb.io/forwarding: nat"
+            "this node does not steer the Service's packets, because direct forwarding supports at most {MAX_GROUPS} different sets of \
+             targets: give other Services the annotation ferrolb.io/forwarding: nat"
         );
         (kinds::TOO_MANY_DIRECT_GROUPS, text)
     } else {
@@ -39,7 +39,7 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
             (Some(one), _) => {
                 let text = format!(
                     "{} is served with nat, because too few of its endpoints are on nodes that can take part in direct forwarding: {}. \
-                     Correct that, or run its pods on other nodes",
+                     Fix those nodes, or run the Service's pods on other nodes",
                     one.server,
                     one.exclusions()
                 );

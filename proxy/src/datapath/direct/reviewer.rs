@@ -177,11 +177,11 @@ impl Thread {
                 () = until(due) => Vec::new(),
             };
             if let Err(error) = self.adopt().await {
-                tracing::warn!(%error, "connections from before direct forwarding began may be reset");
+                tracing::warn!(%error, "connections that predate direct forwarding may be reset");
             }
             lock(&self.shared).adopting.clear();
             if let Err(error) = self.forget_clients().await.and(self.remove_ended().await) {
-                tracing::debug!(%error, "some records of direct forwarding stay until they expire");
+                tracing::debug!(%error, "cannot delete some direct forwarding records; they remain until they expire");
             }
             let began = Instant::now();
             let has_moved = std::mem::take(&mut lock(&self.shared).has_moved);
@@ -195,7 +195,7 @@ impl Thread {
                 continue;
             }
             let (kept, entries) = self.review().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "the flows of direct forwarding could not be compared with conntrack");
+                tracing::warn!(%error, "cannot compare direct forwarding flows with conntrack");
                 (KeptFlows::ALL, 0)
             });
             // Peers that have not applied a hash bucket move yet still send new flows here, so scan conntrack again soon.
@@ -351,8 +351,8 @@ impl Thread {
         {
             tracing::warn!(
                 %client,
-                "this node loses connections of direct forwarding, because its route to the client does not lead over the LAN. Nodes \
-                 that have such a route steer nothing here until you correct it. After adding a routing rule instead, restart this agent"
+                "direct forwarding connections fail on this node, because its route to the client does not use the LAN. Nodes with a LAN \
+                 route to the client steer no traffic here until you fix the route. If you add a routing rule instead, restart this agent"
             );
             self.unanswerable = Some((client, interface_to(client)));
         }

@@ -27,7 +27,7 @@ impl ExcludedCidrs {
             Err(e) => Err(e.into()),
         };
         nets.map_err(|e| {
-            let what = "read which addresses to keep (excludeCIDRs) from";
+            let what = "read the saved excludeCIDRs from";
             refused(format!("{what} {}", self.0.display()), e)
         })
     }

@@ -265,12 +265,12 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
     fn describe(damage: Damage) -> (&'static str, &'static str) {
         match damage {
             Damage::Ground => (
-                "the nftables table of ferrolb or the interface kube-ipvs0",
+                "ferrolb's nftables table or the interface kube-ipvs0",
                 "a firewall that reloads with `nft flush ruleset`, or from a file with ferrolb's tables",
             ),
             Damage::Server => (
-                "virtual servers of IPVS or their addresses",
-                "`ipvsadm -C`, `ipvsadm-restore`, a kube-proxy, or an address of this node that was gone for a moment",
+                "IPVS virtual servers or their IPs",
+                "`ipvsadm -C`, `ipvsadm-restore`, a kube-proxy, or a node IP that was briefly removed",
             ),
         }
     }

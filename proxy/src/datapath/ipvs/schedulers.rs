@@ -34,8 +34,8 @@ pub(super) fn newly_lacking(
     for scheduler in &new {
         tracing::warn!(
             scheduler,
-            "the kernel lacks a scheduler that Services ask for, so they use another one. Load it with \
-             `modprobe ip_vs_{scheduler}`, and they get it within {retry:?}"
+            "the kernel is missing a requested IPVS scheduler, so Services use a fallback. Run `modprobe ip_vs_{scheduler}`; the Services \
+             switch to the scheduler within {retry:?}"
         );
     }
     (!new.is_empty()).then(|| known | &new)
@@ -60,7 +60,7 @@ pub(super) async fn retry(reconciler: &mut Reconciler<impl Kernel>, lowered: &Lo
         };
         let applied = reconciler.apply(&[Op::SetVirtualServer(server)]).await;
         if applied.failed.is_empty() {
-            tracing::info!(scheduler = name, "the kernel has this scheduler now");
+            tracing::info!(scheduler = name, "the IPVS scheduler is now available");
         } else {
             lacking.insert(name);
         }
@@ -73,8 +73,8 @@ pub(super) fn problem(configured: Scheduler, lowered: &Lowered) -> Option<Proble
     let (name, given) = (configured.name, lowered.usual());
     (name != given.name && lowered.lacking().contains(name)).then(|| {
         let text = format!(
-            "the kernel has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or name another one in \
-             ipvs.scheduler of the KubeProxyConfiguration"
+            "the kernel has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or choose another \
+             scheduler in ipvs.scheduler of the KubeProxyConfiguration"
         );
         proxy_problem(kinds::NO_SCHEDULER, &text)
     })

@@ -20,7 +20,7 @@ pub(crate) async fn failures(
 ) -> Result<Vec<AffinityFailure>, KernelError> {
     let mut failures = Vec::new();
     if nft.has_counted_more(count::CROWDED).await? {
-        nft.flush_learned_maps("forget the clients with affinity")
+        nft.flush_learned_maps("flush the session affinity entries")
             .await?;
         failures.push(AffinityFailure::Crowded);
     }

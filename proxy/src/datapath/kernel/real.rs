@@ -163,7 +163,7 @@ impl LinuxKernel {
             && let Some(seconds) = self.sysctls.tcp_established()
             && let Err(error) = timeouts::raise_tcp(ipvs, seconds, &self.timeouts).await
         {
-            tracing::warn!(%error, "the IPVS timeout of idle TCP connections could not be raised");
+            tracing::warn!(%error, "cannot raise the IPVS idle timeout for TCP");
         }
         Ok(corrected)
     }
@@ -282,7 +282,7 @@ impl Kernel for LinuxKernel {
 
     fn defer_expiry(&mut self, is_deferred: bool) {
         if let Err(error) = self.sysctls.set_expire_nodest_conn(!is_deferred) {
-            tracing::debug!(%error, "expire_nodest_conn could not be switched");
+            tracing::debug!(%error, "cannot change the sysctl expire_nodest_conn");
         }
     }
 

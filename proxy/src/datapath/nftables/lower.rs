@@ -68,7 +68,7 @@ pub(super) struct LoweredService {
 pub(super) fn why_substituted(wanted: Scheduler) -> Option<String> {
     let given = substitute(wanted);
     (given != wanted).then(|| {
-        format!("the nftables datapath has no scheduler {wanted}, so {given} is used: name rr, wrr, sh or mh, or run the node with --proxy ipvs")
+        format!("the nftables datapath has no scheduler {wanted}, so {given} is used: choose rr, wrr, sh or mh, or run the node with --proxy ipvs")
     })
 }
 
@@ -149,7 +149,7 @@ fn scheduler(
     let endpoints = plan.backends.iter().map(Vec::len).max().unwrap_or(0);
     if given.hashes() && endpoints > 1 && hash_slots(endpoints) as usize > room {
         let why = format!(
-            "the scheduler {given} needs more than {MAX_SLOTS_PER_SERVICE} slots for so many addresses and ports, so wrr is used: split the Service"
+            "the scheduler {given} needs more than {MAX_SLOTS_PER_SERVICE} slots for this many IPs and ports, so wrr is used: split the Service"
         );
         return (WEIGHTED_ROUND_ROBIN, Some(why));
     }
@@ -180,8 +180,7 @@ fn report(key: &ObjectKey, lack: Option<String>, ignores_weights: bool) -> Servi
         let subject = Subject::object_of(Kind::Service, key.clone());
         Problem::new(subject, Cause::reported(kind, text.to_owned())).field(scheduler_field())
     };
-    let unweighted =
-        "its endpoints have different weights, but the scheduler rr ignores weights: use wrr";
+    let unweighted = "the Service's endpoints have different weights, but the scheduler rr ignores weights: use wrr";
     let unweighted = ignores_weights.then(|| problem(kinds::UNUSED_WEIGHTS, unweighted));
     let lacks = lack.iter().map(|text| problem(kinds::NO_SCHEDULER, text));
     ServiceReport {

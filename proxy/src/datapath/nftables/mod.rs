@@ -238,7 +238,7 @@ impl<K: NatKernel> Backend for Nftables<K> {
 
     fn describe(_: Damage) -> (&'static str, &'static str) {
         (
-            "the nftables table of ferrolb, elements of it, or its local routes",
+            "ferrolb's nftables table, its set elements, or ferrolb's local routes",
             "a firewall that reloads with `nft flush ruleset`, or from a file with ferrolb's tables",
         )
     }

@@ -227,7 +227,7 @@ pub(super) async fn remove<S: Socket>(
     }
     match nft::transaction(channel, &messages).await? {
         None => Ok(()),
-        Some((_, error)) => Err(refused("delete the chains of kube-proxy", error)),
+        Some((_, error)) => Err(refused("delete kube-proxy's chains", error)),
     }
 }
 

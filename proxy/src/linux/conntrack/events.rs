@@ -73,7 +73,7 @@ impl Source {
     fn open() -> Result<Self, KernelError> {
         let subscription = Subscription::open(NETLINK_NETFILTER, &[GROUP], &[])
             .and_then(|subscription| subscription.with_queue(BUFFER_BYTES))
-            .map_err(|error| refused("follow the connections that end", error))?;
+            .map_err(|error| refused("subscribe to conntrack destroy events", error))?;
         Ok(Self {
             subscription,
             inboxes: Vec::new(),
@@ -97,7 +97,7 @@ impl Source {
             let error = received.as_ref().err().map(tracing::field::display);
             tracing::warn!(
                 error,
-                "the end of some connections was missed, so the metrics of Services may count too little"
+                "missed some conntrack destroy events, so Service metrics may undercount"
             );
         }
         received.unwrap_or(true)

@@ -152,7 +152,7 @@ impl Flows {
             .await?
         {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            answer => answer.map_err(|error| refused("look a connection up", error)),
+            answer => answer.map_err(|error| refused("look up a conntrack entry", error)),
         }
     }
 
@@ -162,7 +162,9 @@ impl Flows {
             let requests = Vec::from_iter(some.iter().map(request::delete));
             for outcome in self.channel.pipeline(&requests).await {
                 let is_gone = matches!(&outcome, Outcome::Refused(error) if error.kind() == io::ErrorKind::NotFound);
-                if !is_gone && let Some(error) = outcome.error(|| "end a connection".to_owned()) {
+                if !is_gone
+                    && let Some(error) = outcome.error(|| "delete a conntrack entry".to_owned())
+                {
                     return Err(error);
                 }
             }
@@ -191,13 +193,13 @@ impl Flows {
         match &ended {
             Ok(()) if stale.is_empty() => {}
             Ok(()) => {
-                tracing::debug!(ended = stale.len(), "connections that lead to no endpoint")
+                tracing::debug!(ended = stale.len(), "deleted stale conntrack entries")
             }
             Err(_) if self.is_failing => {}
             Err(error) => tracing::warn!(
                 %error,
-                "conntrack entries could not be deleted, so clients of UDP may stay with an old decision until they pause. ferrolb tries \
-                 again every second. The kernel needs the module nf_conntrack_netlink for that"
+                "conntrack entries could not be deleted, so UDP clients may keep a stale destination until they pause; retrying every \
+                 second. Deletion requires the kernel module nf_conntrack_netlink"
             ),
         }
         self.is_failing = ended.is_err();

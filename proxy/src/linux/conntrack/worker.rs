@@ -52,7 +52,7 @@ impl Worker {
                 }
             }),
             Err(error) => {
-                tracing::error!(%error, "a reader of conntrack cannot start: restart the agent")
+                tracing::error!(%error, "cannot start a conntrack worker: restart the agent")
             }
         };
         let started = std::thread::Builder::new().name(name.to_owned()).spawn(run);

@@ -96,7 +96,7 @@ impl<S: Socket> IpVs<S> {
         });
         let answer = channel.get(request, |_, payload| {
             let id = find(behind(payload, HEADER)?, CTRL_FAMILY_ID)?.and_then(u16_of);
-            id.ok_or(Malformed("no id of the netlink family IPVS"))
+            id.ok_or(Malformed("the IPVS netlink family has no ID"))
         });
         let family = match answer.await? {
             Ok(family) => family,
@@ -298,7 +298,7 @@ impl<S: Socket> IpVs<S> {
         });
         answer
             .await?
-            .map_err(|e| refused("read the timeouts of IPVS", e))
+            .map_err(|e| refused("read the IPVS timeouts", e))
     }
 
     /// Sets the IPVS timeouts, in seconds. Zero leaves a timeout unchanged.
@@ -309,7 +309,7 @@ impl<S: Socket> IpVs<S> {
         }
         let message = self.message(command::SET_CONFIG, attributes);
         let outcome = self.channel.command(Request::new(0, message));
-        let error = outcome.error(|| "set the timeouts of IPVS".to_owned());
+        let error = outcome.error(|| "set the IPVS timeouts".to_owned());
         error.map_or(Ok(()), Err)
     }
 }

@@ -28,5 +28,5 @@ pub(super) async fn load() -> Result<(), KernelError> {
     let request = RawMessage(GET, HEADER, attributes);
     let mut channel = Channel::open(NETLINK_NETFILTER, "nft_compat", false)?;
     let answer = channel.get(request, |_, _| Ok(())).await?;
-    answer.map_err(|error| refused("ask for the match ipvs", error))
+    answer.map_err(|error| refused("request the xtables match ipvs", error))
 }

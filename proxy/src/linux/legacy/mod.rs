@@ -78,10 +78,9 @@ pub(crate) fn remove(goes: impl Fn(&Table, &Chain) -> bool) -> Result<(), Kernel
             continue;
         }
         let rest = table.without(|chain| goes(&table, chain));
-        let rest =
-            rest.ok_or_else(|| io::Error::other("a chain of somebody else has begun to use them"));
+        let rest = rest.ok_or_else(|| io::Error::other("a third-party chain now references them"));
         let what = format!(
-            "delete the chains of kube-proxy from the table {} of iptables-legacy",
+            "delete kube-proxy's chains from the table {} of iptables-legacy",
             table.name()
         );
         rest.and_then(|rest| socket::replace(&table, &rest))

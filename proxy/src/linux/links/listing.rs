@@ -65,8 +65,8 @@ impl Listing {
             && !std::mem::replace(&mut self.is_logged, true)
         {
             tracing::info!(
-                "all addresses are served, but no more than {MAX_LISTED_ADDRESSES} are added to {LINK}, because more slow the kernel down; \
-                 `ip route show table local dev {LINK}` shows all"
+                "all Service IPs are served, but no more than {MAX_LISTED_ADDRESSES} are added to {LINK}, because more slow the kernel \
+                 down; `ip route show table local dev {LINK}` lists them all"
             );
         }
         let turn = self.take(

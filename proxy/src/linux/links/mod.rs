@@ -180,7 +180,7 @@ impl<S: Socket> Links<S> {
         if global > 0 {
             tracing::info!(
                 addresses = global,
-                "addresses on {LINK} that another proxy put there keep their scope"
+                "IPs that another proxy added to {LINK} keep their scope"
             );
         }
         addresses.extend(read::addresses(&mut self.channel, Family::V6, index).await?);
@@ -207,7 +207,7 @@ impl<S: Socket> Links<S> {
                 Outcome::Refused(e) if gone(&e) => {}
                 outcome => {
                     if let Some(error) = outcome.error(|| format!("adopt an address on {LINK}")) {
-                        tracing::warn!(%error, "an address that another proxy put on {LINK} stays as it is");
+                        tracing::warn!(%error, "cannot adopt an IP that another proxy added to {LINK}; leaving it unchanged");
                     }
                 }
             }
@@ -376,7 +376,7 @@ impl<S: Socket> Links<S> {
         if let Some(error) =
             added.find_map(|(outcome, addr)| outcome.error(|| describe(addr, true)))
         {
-            tracing::warn!(%error, "the address is served, but {LINK} does not show it; trying again after the next audit");
+            tracing::warn!(%error, "the Service IP is served, but is not listed on {LINK}; retrying after the next audit");
         }
     }
 

@@ -64,7 +64,7 @@ fn messages(
 
 /// The error for an element whose set is unknown or has a different type.
 fn type_mismatch(set: &str, element: &Element) -> KernelError {
-    let what = format!("{set} {element:?}: no such set, or not its type");
+    let what = format!("{set} {element:?}: no such set, or wrong element type");
     refused(what, io::ErrorKind::InvalidInput.into())
 }
 

@@ -182,9 +182,9 @@ impl<S: Socket> Nft<S> {
                 tracing::warn!(
                     table = name,
                     %error,
-                    "the table cannot be brought up to date in place and is written anew"
+                    "cannot update the nftables table in place; recreating it"
                 );
-                tracing::debug!(at = ?messages.get(index).map(|m| &m.message), "the refused message");
+                tracing::debug!(at = ?messages.get(index).map(|m| &m.message), "the kernel rejected this netlink message");
                 let mut whole = vec![encode::new_table(self.id), encode::delete_table(self.id)];
                 whole.extend(LoadedRuleset::default().difference(&self.table));
                 match self.transaction(&whole).await? {
@@ -199,7 +199,7 @@ impl<S: Socket> Nft<S> {
     async fn sweep(&mut self, present: &LoadedRuleset) -> Result<(), KernelError> {
         for message in present.obsolete(&self.table) {
             if let Some((_, error)) = self.transaction(&[message]).await? {
-                tracing::debug!(%error, "a leftover of an older table stays");
+                tracing::debug!(%error, "cannot remove an obsolete object from the nftables table");
             }
         }
         Ok(())

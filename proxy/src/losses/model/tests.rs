@@ -122,6 +122,13 @@ fn a_filtered_lan_bridge_explains_only_losses_to_remote_endpoints_of_its_family(
 }
 
 #[test]
+fn a_filtered_lan_bridge_names_the_sysctl_of_each_filtered_family() {
+    let mut node = Node::new(&["a1", "b1"]).with_bridge("192.0.2.1/24", &[Family::V4, Family::V6]);
+    let sysctls = "bridge-nf-call-iptables=0 and net.bridge.bridge-nf-call-ip6tables=0";
+    assert_explains(&node.read(0, 10, Some("b1")), sysctls);
+}
+
+#[test]
 fn an_unfiltered_pod_bridge_explains_only_losses_to_local_endpoints() {
     for (silent, cause) in [("a1", "load br_netfilter"), ("b1", GENERIC)] {
         let mut node = Node::new(&["a1", "b1"]).with_bridge("10.244.0.1/24", &[]);

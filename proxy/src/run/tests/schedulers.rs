@@ -51,8 +51,8 @@ async fn a_scheduler_that_the_kernel_lacks_leaves_the_service_the_usual_one_unti
     );
     assert_eq!(
         format!("{}: {}", problem.field, problem.message()),
-        "metadata.annotations[ferrolb.io/scheduler]: the kernel of this node has no IPVS scheduler lc, so rr is used: load it with \
-         `modprobe ip_vs_lc`, or name another one"
+        "metadata.annotations[ferrolb.io/scheduler]: this node's kernel has no IPVS scheduler lc, so rr is used: load it with \
+         `modprobe ip_vs_lc`, or choose another scheduler"
     );
     assert_eq!(schedulers(&kernel), BTreeSet::from(["rr".to_owned()]));
     assert_eq!(running.status.borrow().problems, []);

@@ -37,12 +37,12 @@ pub enum AffinityLimit {
 
 impl fmt::Display for AffinityLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a client keeps its endpoint at each address, but may reach another one at another address of this Service. ")?;
+        f.write_str("a client keeps its endpoint at each IP of this Service, but may reach different endpoints through different IPs. ")?;
         match self {
             Self::TooLarge => write!(
                 f,
-                "It has more than {MAX_AFFINITY_SERVERS_PER_SERVICE} real servers: one for each endpoint, port and address. If clients use more than one address, split \
-                 the Service"
+                "The Service has more than {MAX_AFFINITY_SERVERS_PER_SERVICE} real servers: one for each endpoint, port and IP. If \
+                 clients use more than one IP, split the Service"
             ),
             Self::NoMarks => f.write_str(
                 "All firewall marks for affinity are in use: about one for each real server. Use fewer Services with sessionAffinity ClientIP",

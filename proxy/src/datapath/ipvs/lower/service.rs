@@ -65,8 +65,8 @@ impl fmt::Display for MissingScheduler {
         let (name, given) = (self.wanted.name, self.given);
         write!(
             f,
-            "the kernel of this node has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or name \
-             another one"
+            "this node's kernel has no IPVS scheduler {name}, so {given} is used: load it with `modprobe ip_vs_{name}`, or choose another \
+             scheduler"
         )
     }
 }
@@ -197,8 +197,8 @@ impl LoweredService {
         });
         let unmarked = self.unmarked().iter().map(move |(port, protocol)| {
             let text = format!(
-                "all firewall marks are in use. Pods and this node reach port {port}/{protocol} only on endpoints of this node. Use \
-                 fewer Services with externalTrafficPolicy Local"
+                "all firewall marks are in use. Pods and this node reach port {port}/{protocol} only on local endpoints. Use fewer \
+                 Services with externalTrafficPolicy Local"
             );
             Problem::new(subject.clone(), Cause::reported(kinds::NO_MARKS, text))
                 .field("spec.externalTrafficPolicy")
@@ -206,7 +206,7 @@ impl LoweredService {
         let unweighted = self.servers.values().find(|one| one.ignores_weights());
         let unweighted = unweighted.map(|one| {
             let text = format!(
-                "its endpoints have different weights, but the scheduler {} ignores weights: use wrr or wlc",
+                "the Service's endpoints have different weights, but the scheduler {} ignores weights: use wrr or wlc",
                 one.server.scheduler
             );
             let subject = Subject::object_of(Kind::Service, key.clone());

@@ -692,7 +692,7 @@ async fn a_scheduler_that_the_kernel_lacks_is_one_error_that_names_it() {
     let mut held = kernel.read().await.unwrap();
     let applied = apply(&mut kernel, &mut held, &ops).await;
     assert_eq!(applied.errors, Vec::<String>::new());
-    let text = "the kernel has no IPVS scheduler sed: load it with `modprobe ip_vs_sed`, or name another one in ipvs.scheduler of the \
+    let text = "the kernel has no IPVS scheduler sed: load it with `modprobe ip_vs_sed`, or choose another scheduler in ipvs.scheduler of the \
                 KubeProxyConfiguration; Services are not served until then";
     assert_eq!(applied.lacking, [("sed", text.to_owned())].into());
     assert_eq!(held.servers.len(), 1);
