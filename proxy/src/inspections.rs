@@ -7,14 +7,14 @@ use tokio::sync::Notify;
 /// A handle for both requesting and serving inspections (fresh kernel readings). Concurrent requests share one inspection.
 #[derive(Debug, Clone, Default)]
 pub struct Inspections {
-    asked: Arc<Notify>,
+    requested: Arc<Notify>,
     ended: Arc<Notify>,
 }
 
 impl Inspections {
     /// Requests a fresh kernel reading without waiting for the result.
     pub fn ask(&self) {
-        self.asked.notify_one();
+        self.requested.notify_one();
     }
 
     /// Requests a fresh kernel reading, and waits until the proxy's snapshot has the result. Service changes take
@@ -25,8 +25,8 @@ impl Inspections {
         ended.await;
     }
 
-    pub(crate) async fn asked(&self) {
-        self.asked.notified().await;
+    pub(crate) async fn requested(&self) {
+        self.requested.notified().await;
     }
 
     pub(crate) fn end(&self) {

@@ -52,7 +52,7 @@ pub struct Meter {
     second_chances: Counter,
     kube_proxy: Gauge,
     unprogrammed: Gauge,
-    lacking: Gauge,
+    missing_schedulers: Gauge,
     unknown_schedulers: Gauge,
     flows: Histogram,
     flows_ended: Counter,
@@ -88,7 +88,7 @@ impl Default for Meter {
             second_chances: Counter::default(),
             kube_proxy: Gauge::default(),
             unprogrammed: Gauge::default(),
-            lacking: Gauge::default(),
+            missing_schedulers: Gauge::default(),
             unknown_schedulers: Gauge::default(),
             flows: durations(),
             flows_ended: Counter::default(),
@@ -253,7 +253,7 @@ impl Meter {
         ours.register(
             "missing_schedulers",
             "IPVS schedulers that Services request but the kernel is missing",
-            self.lacking.clone(),
+            self.missing_schedulers.clone(),
         );
         ours.register(
             "unknown_schedulers",
@@ -307,7 +307,7 @@ impl Meter {
     }
 
     /// Resets the pending-change gauges once a sync pass has picked up all changes.
-    pub(crate) fn taken_in(&self) {
+    pub(crate) fn clear_pending(&self) {
         self.service_pending.set(0);
         self.endpoint_pending.set(0);
     }
@@ -365,7 +365,7 @@ impl Meter {
 
     /// Records how many requested IPVS schedulers are missing from the kernel.
     pub(crate) fn missing_schedulers(&self, count: usize) {
-        set(&self.lacking, count);
+        set(&self.missing_schedulers, count);
     }
 
     /// Records how many Services have no endpoint on this node despite `internalTrafficPolicy: Local` or
@@ -469,7 +469,7 @@ mod tests {
         for line in [of("service", 2), of("endpoint", 1)] {
             assert!(text(&meter).lines().any(|l| l == line), "{line}");
         }
-        meter.taken_in();
+        meter.clear_pending();
         for line in [of("service", 0), of("endpoint", 0)] {
             assert!(text(&meter).lines().any(|l| l == line), "{line}");
         }

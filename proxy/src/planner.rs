@@ -128,7 +128,7 @@ impl Planner {
     }
 
     fn update(&mut self, dirty: &Dirty) -> Update {
-        self.config.meter.taken_in();
+        self.config.meter.clear_pending();
         self.plans.take_in(&self.state, &self.config, dirty)
     }
 
@@ -139,7 +139,7 @@ impl Planner {
         }
         let mut warnings = detection::warnings(&self.state, &mut self.pods);
         warnings.extend(detection::no_node_ports(&self.state));
-        warnings.extend(crate::plan::bridges::unserved_pods(
+        warnings.extend(crate::plan::bridges::unfiltered_pod_bridge(
             &self.state,
             self.config.bridged_pods,
         ));

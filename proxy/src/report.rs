@@ -35,7 +35,7 @@ pub struct Reporter {
     /// Services with only remote endpoints and a `Local` traffic policy: internal first, then external.
     no_local_endpoints: [BTreeSet<ObjectKey>; 2],
     /// Services whose external traffic is forwarded to other nodes.
-    sent_on: BTreeSet<ObjectKey>,
+    forwarded: BTreeSet<ObjectKey>,
     left_out: LeftOutIndex,
     turns: Arc<AtomicU64>,
 }
@@ -54,7 +54,7 @@ impl Reporter {
             services,
             has_started: false,
             no_local_endpoints: Default::default(),
-            sent_on: BTreeSet::new(),
+            forwarded: BTreeSet::new(),
             left_out: LeftOutIndex::default(),
             turns: Arc::default(),
         }
@@ -106,10 +106,13 @@ impl Reporter {
                     keys.remove(&key)
                 };
             }
-            if plan.as_ref().is_some_and(|plan| plan.sends_clients_on()) {
-                self.sent_on.insert(key.clone())
+            if plan
+                .as_ref()
+                .is_some_and(|plan| plan.forwards_to_other_nodes())
+            {
+                self.forwarded.insert(key.clone())
             } else {
-                self.sent_on.remove(&key)
+                self.forwarded.remove(&key)
             };
             let status = plan.and_then(|plan| {
                 service_status(planner.state(), &key, &plan, datapath.service(&key))
@@ -122,7 +125,7 @@ impl Reporter {
         self.update_status(|snapshot| {
             snapshot.problems = report.problems;
             snapshot.problems.extend_from_slice(planner.warnings());
-            if !self.sent_on.is_empty() {
+            if !self.forwarded.is_empty() {
                 snapshot
                     .problems
                     .extend(bridges::filtered_lan(planner.state()));

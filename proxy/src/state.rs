@@ -118,9 +118,9 @@ impl State {
         } = config.nodes.borrow().clone();
         places.extend(ownership.set_members(members.clone()));
         places.extend(own.iter().copied().map(Place::Address));
-        assumed.give_way(places.into_iter(), &mut ownership);
+        assumed.drop_if_overlapping(places.into_iter(), &mut ownership);
         let mut outside = Outside::new(announced);
-        if assumed.is_in_force() {
+        if assumed.is_active() {
             outside.invalidate();
         }
         Self {
@@ -542,7 +542,7 @@ impl State {
 
     /// Whether an address pool contains an address.
     pub fn is_in_a_pool(&self, addr: IpAddr) -> bool {
-        self.pools.hold(addr)
+        self.pools.contains(addr)
     }
 
     /// The CIDRs of all address pools.
@@ -591,7 +591,7 @@ impl State {
         let (pools, ownership) = (&self.pools, &mut self.ownership);
         places.extend(
             self.outside
-                .judge(around, taken, is_member, pools, ownership),
+                .resolve_owners(around, taken, is_member, pools, ownership),
         );
         if listeners_changed {
             let unusual = self.services.values().filter(|s| has_unusual_port(s));
@@ -782,7 +782,11 @@ impl State {
 
     /// Drops the assumed Service CIDR if any of `places` overlaps it.
     fn check_assumption(&mut self, places: impl Iterator<Item = Place>) {
-        if self.assumed.give_way(places, &mut self.ownership).is_some() {
+        if self
+            .assumed
+            .drop_if_overlapping(places, &mut self.ownership)
+            .is_some()
+        {
             self.all_changed();
         }
     }

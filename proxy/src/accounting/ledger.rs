@@ -141,7 +141,7 @@ impl Ledger {
             }
             Some(_) => add_entry(&mut self.known_now, entry, 0),
         }
-        self.judge(entry, before.map(|before| before.verdict), true);
+        self.update_verdict(entry, before.map(|before| before.verdict), true);
     }
 
     /// Records an open connection from a conntrack dump. Connections in the first dump predate this agent and do not count as new.
@@ -171,7 +171,7 @@ impl Ledger {
                 .waiting
                 .get(&id)
                 .is_some_and(|since| now >= *since + MAX_WAIT);
-        let verdict = self.judge(entry, before, is_overdue);
+        let verdict = self.update_verdict(entry, before, is_overdue);
         if verdict == Verdict::Undecided {
             self.waiting.entry(id).or_insert(now);
         }
@@ -204,7 +204,12 @@ impl Ledger {
     }
 
     /// Returns a connection's current verdict (such as lost or completed), and counts the outcome if the verdict has changed.
-    fn judge(&mut self, entry: &Entry, before: Option<Verdict>, is_overdue: bool) -> Verdict {
+    fn update_verdict(
+        &mut self,
+        entry: &Entry,
+        before: Option<Verdict>,
+        is_overdue: bool,
+    ) -> Verdict {
         let verdict = match (before, entry.phase) {
             (Some(settled @ (Verdict::Completed | Verdict::NotNew)), _) => return settled,
             (_, Phase::PickedUp) => return Verdict::NotNew,

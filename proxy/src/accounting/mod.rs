@@ -47,7 +47,7 @@ impl Accounting {
 
     /// Asks the accounting thread to dump conntrack. With a large conntrack table this returns at once, and the totals follow later.
     pub(crate) async fn list(&self) -> &Self {
-        self.worker.ask().await;
+        self.worker.wake_and_wait().await;
         self
     }
 

@@ -176,7 +176,7 @@ impl FlowCleaner {
             drop(worker.wake());
         }
         match &self.worker {
-            Some(worker) if has_news => worker.ask().await,
+            Some(worker) if has_news => worker.wake_and_wait().await,
             Some(_) => {}
             None => self.search(kernel).await,
         }

@@ -92,13 +92,13 @@ impl Desired {
     }
 
     /// Marks all hand-back set elements as stale, after a change of the neighbour nodes or the LANs.
-    pub(super) fn touch_all(&mut self) {
+    pub(super) fn invalidate_all(&mut self) {
         self.stale.extend(self.addresses.keys());
         self.are_neighbours_stale = true;
     }
 
     /// Marks for recomputation the VIPs and LANs whose hand-back targets may have expired.
-    pub(super) fn touch_expiring(&mut self) {
+    pub(super) fn invalidate_expiring(&mut self) {
         self.stale.append(&mut self.expiring);
         self.are_neighbours_stale |= self.lans.values().any(Slots::any_expires);
     }
@@ -110,7 +110,7 @@ impl Desired {
             let shared = self.renew_lans(neighbours, lans, now);
             ops.extend(changes(&self.shared, &shared));
             if shared != self.shared {
-                self.touch_all();
+                self.invalidate_all();
             }
             self.shared = shared;
             self.are_neighbours_stale = false;
@@ -205,7 +205,7 @@ impl Desired {
                 items.insert(item(BACK, [interface, Key::Mac(mac)], next_hop(at)));
                 wanted.push(at);
             }
-            wanted.retain(|at| neighbours.is_out_of_touch(*at));
+            wanted.retain(|at| neighbours.is_out_of_sync(*at));
             slots.renew(&LAN_SLOTS, &wanted, None, &usable, now);
             items.extend(slot_items(interface, &slots));
             self.lans.insert(name, slots);
@@ -219,7 +219,7 @@ impl Desired {
     }
 
     /// The IPs of the neighbour nodes to which unknown TCP segments for the VIPs in `about` are handed back.
-    pub(super) fn asked(&self, about: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+    pub(super) fn targets_for(&self, about: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         let addresses = about.iter().filter_map(|ip| self.addresses.get(ip));
         let all = addresses
             .map(|address| &address.slots)

@@ -90,7 +90,7 @@ impl Kept {
     }
 
     /// Brings the next connection count forward, for a status request.
-    pub(super) fn hurry(&mut self, now: Instant) {
+    pub(super) fn expedite_count(&mut self, now: Instant) {
         self.due = self.due.min(now + MOVE_DELAY);
     }
 

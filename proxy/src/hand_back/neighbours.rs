@@ -26,7 +26,7 @@ struct Entry {
     is_member: bool,
     state: PeerState,
     /// Both nodes were settled and Up since the last probe round, so this node has seen which VIPs the neighbour announces.
-    is_in_touch: bool,
+    is_in_sync: bool,
     /// The number of probe rounds since the first probe that has not come back.
     unanswered: u32,
     /// The nftables counter of the probes that this neighbour has returned, as of the last probe round.
@@ -56,14 +56,14 @@ impl Entry {
     }
 
     fn needs_probe(&self) -> bool {
-        !self.is_verified || !self.is_in_touch || !self.neighbour.is_alive
+        !self.is_verified || !self.is_in_sync || !self.neighbour.is_alive
     }
 
     /// The neighbour's properties that affect the hand-back table: whether the neighbour is usable, in touch, and blocked.
     fn summary(&self) -> [bool; 3] {
         [
             self.is_usable(),
-            self.is_in_touch,
+            self.is_in_sync,
             self.has_lost(BLOCKED_AFTER),
         ]
     }
@@ -115,7 +115,7 @@ impl Neighbours {
             entry.state = peers
                 .get(&*neighbour.member)
                 .map_or(PeerState::Up, |peer| peer.node);
-            entry.is_in_touch &= entry.state == PeerState::Up;
+            entry.is_in_sync &= entry.state == PeerState::Up;
             entry.neighbour = neighbour;
             entry.is_member = true;
             if conditions(entry) != before {
@@ -126,9 +126,9 @@ impl Neighbours {
     }
 
     /// Records that this node was paused or cut off, so any neighbour may have taken over this node's VIPs.
-    pub(super) fn lose_touch(&mut self) {
+    pub(super) fn mark_out_of_sync(&mut self) {
         for entry in self.0.values_mut() {
-            entry.is_in_touch = false;
+            entry.is_in_sync = false;
         }
     }
 
@@ -146,10 +146,10 @@ impl Neighbours {
     }
 
     /// Whether a usable neighbour may have announced a VIP without this node noticing.
-    pub(super) fn is_out_of_touch(&self, address: IpAddr) -> bool {
+    pub(super) fn is_out_of_sync(&self, address: IpAddr) -> bool {
         self.0
             .get(&address)
-            .is_some_and(|entry| entry.is_usable() && !entry.is_in_touch)
+            .is_some_and(|entry| entry.is_usable() && !entry.is_in_sync)
     }
 
     /// Whether a packet filter seems to block hand-back to a node in `path`. False while one is Suspect: clients must wait for that node.
@@ -199,7 +199,7 @@ impl Neighbours {
                     send(*address, &entry.neighbour);
                 }
             }
-            entry.is_in_touch = entry.state == PeerState::Up;
+            entry.is_in_sync = entry.state == PeerState::Up;
             round.affects_table |= entry.summary() != before;
         }
         self.0

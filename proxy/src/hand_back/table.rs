@@ -80,13 +80,13 @@ impl<S: Socket> HandBackTable<S> {
         let mut known = view.neighbours.clone();
         known.retain(|address, _| Family::of(*address) == self.family);
         self.neighbours.set(known, peers);
-        self.desired.touch_all();
+        self.desired.invalidate_all();
     }
 
     /// Records that this node was paused or cut off, so any neighbour may have taken over this node's VIPs.
-    pub(super) fn lose_touch(&mut self) {
-        self.neighbours.lose_touch();
-        self.desired.touch_all();
+    pub(super) fn mark_out_of_sync(&mut self) {
+        self.neighbours.mark_out_of_sync();
+        self.desired.invalidate_all();
     }
 
     /// Applies pending changes to the kernel's hand-back table.
@@ -106,7 +106,7 @@ impl<S: Socket> HandBackTable<S> {
         let ops = self.desired.renew(&self.neighbours, lans, now);
         let is_needed = self.desired.needs_table();
         if is_needed == self.was_needed && now < self.next_write {
-            if !self.is_in_force() {
+            if !self.is_active() {
                 return;
             }
             if self.table.is_trusted() && self.apply(&ops).await.is_ok() {
@@ -151,17 +151,17 @@ impl<S: Socket> HandBackTable<S> {
         &self.neighbours
     }
 
-    pub(super) fn is_in_force(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.was_needed && self.error.is_none()
     }
 
     /// Returns true if the hand-back table is installed and no other program has changed it. The next sync repairs any change.
     pub(super) async fn check(&mut self, now: Instant) -> bool {
-        if self.is_in_force() && !self.table.check().await && now >= self.next_audit {
+        if self.is_active() && !self.table.check().await && now >= self.next_audit {
             self.next_audit = now + AUDIT_INTERVAL;
             self.table.verify().await;
         }
-        self.is_in_force() && self.table.is_trusted()
+        self.is_active() && self.table.is_trusted()
     }
 
     /// Checks the hand-back table, and begins a round of probes. `own` has this node's VIPs. Returns the members that returned a probe.
@@ -172,7 +172,7 @@ impl<S: Socket> HandBackTable<S> {
         lans: &Lans,
         now: Instant,
     ) -> Vec<Arc<str>> {
-        self.desired.touch_expiring();
+        self.desired.invalidate_expiring();
         if !self.check(now).await {
             return Vec::new();
         }
@@ -192,7 +192,7 @@ impl<S: Socket> HandBackTable<S> {
         let mut asked = BTreeSet::new();
         if searches != self.searches {
             self.searches = searches;
-            asked = self.desired.asked(own);
+            asked = self.desired.targets_for(own);
         } else if !self.neighbours.any_needs_probe() {
             return Ok(Vec::new());
         }
@@ -222,7 +222,7 @@ impl<S: Socket> HandBackTable<S> {
         };
         let round = self.neighbours.probe(&returned, &asked, send);
         if round.affects_table {
-            self.desired.touch_all();
+            self.desired.invalidate_all();
         }
         Ok(round.returned)
     }

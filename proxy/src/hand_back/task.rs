@@ -86,7 +86,7 @@ async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result
                 }
                 if let (Some(before), None) = (before, &view) {
                     for table in &mut tables {
-                        table.lose_touch();
+                        table.mark_out_of_sync();
                         table.sync(&before.lans, Instant::now()).await;
                     }
                 }
@@ -96,7 +96,7 @@ async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result
             () = speaker.owners.changed(), if view.is_some() => {}
             () = until(Some(next_round)), if view.is_some() => {}
             () = until(next_count), if view.is_some() => {}
-            () = wiring.asked.asked() => kept.hurry(Instant::now()),
+            () = wiring.asked.requested() => kept.expedite_count(Instant::now()),
             ended = or_pending(count.as_mut()) => {
                 count = None;
                 count_error = end_count(&mut kept, ended);
@@ -189,7 +189,7 @@ fn publish(
     {
         tracing::warn!("{note}");
     }
-    let is_on = tables.iter().any(HandBackTable::is_in_force);
+    let is_on = tables.iter().any(HandBackTable::is_active);
     status.send_replace(Status {
         is_on,
         connections: if is_on { kept.connections() } else { Some(0) },

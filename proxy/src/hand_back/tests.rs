@@ -89,7 +89,7 @@ impl Node {
 
     fn apply_view(&mut self) {
         self.neighbours.set(self.known.clone(), &self.peers);
-        self.desired.touch_all();
+        self.desired.invalidate_all();
         self.sync();
     }
 
@@ -100,7 +100,7 @@ impl Node {
 
     fn wait(&mut self, time: Duration) {
         self.now += time;
-        self.desired.touch_expiring();
+        self.desired.invalidate_expiring();
         self.sync();
     }
 
@@ -118,7 +118,7 @@ impl Node {
                 .probe(&counts, &BTreeSet::new(), send)
                 .affects_table
             {
-                self.desired.touch_all();
+                self.desired.invalidate_all();
             }
             self.sync();
         }
@@ -129,7 +129,7 @@ impl Node {
         (self.desired, self.neighbours) = Desired::adopt(&self.kernel);
         self.kernel = self.desired.elements();
         self.known.clear();
-        self.desired.touch_all();
+        self.desired.invalidate_all();
         self.sync();
     }
 
@@ -289,7 +289,7 @@ fn a_neighbour_that_starts_restarts_or_is_paused_is_not_blocked() {
 
 #[test]
 fn lan_slots_exist_only_shortly_after_nodes_were_out_of_touch() {
-    let cut_off: fn(&mut Node) = |node| node.neighbours.lose_touch();
+    let cut_off: fn(&mut Node) = |node| node.neighbours.mark_out_of_sync();
     let partition: fn(&mut Node) = |node| node.set_state(1, PeerState::Down);
     for (event, slots) in [(cut_off, 3), (partition, 1)] {
         let mut node = Node::settled();

@@ -67,7 +67,7 @@ impl KernelError {
     }
 
     /// Whether the kernel did not answer this request or an earlier one.
-    pub(crate) fn is_silence(&self) -> bool {
+    pub(crate) fn is_unanswered_or_skipped(&self) -> bool {
         matches!(self, Self::Unanswered { .. } | Self::Unsent { .. })
     }
 
@@ -98,7 +98,7 @@ impl KernelError {
     }
 
     /// Copies the error, to report it for another affected operation.
-    pub(crate) fn again(&self) -> Self {
+    pub(crate) fn duplicate(&self) -> Self {
         let source = |e: &std::io::Error| {
             e.raw_os_error()
                 .map_or_else(|| e.kind().into(), std::io::Error::from_raw_os_error)

@@ -96,7 +96,7 @@ impl<'a> Evidence<'a> {
                 let mut warnings = self.planner.warnings().iter();
                 warnings.find(|w| matches!(&w.cause, Cause::Reported { problem, .. } if problem == kinds::UNFILTERED_BRIDGE)).cloned()
             }
-            (false, false) if plan.sends_clients_on() => {
+            (false, false) if plan.forwards_to_other_nodes() => {
                 let mut filtered = state.bridges().values().flat_map(|b| &b.filtered);
                 bridges::filtered_lan(state)
                     .filter(|_| filtered.any(|f| *f == Family::of(server.0)))

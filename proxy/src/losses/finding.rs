@@ -96,7 +96,7 @@ pub(super) fn findings(
                 Vec::from_iter(used.keys().copied().filter(|e| !streak.reached.contains(e))),
             ),
         };
-        if age >= MAX_SHOWN_AGE || streak.lost < MIN_LOST && streak.calm > 0 {
+        if age >= MAX_SHOWN_AGE || streak.lost < MIN_LOST && streak.attempts_since_loss > 0 {
             return true;
         }
         let severity = streak.severity((server, leg, endpoint), losses.answering.get(&server), now);

@@ -83,7 +83,7 @@ impl Firewall<'_> {
         };
         let all = Vec::from_iter(
             self.chains()
-                .filter_map(|c| Some(described(c, rule(c.hook)?))),
+                .filter_map(|c| Some(chain_advice(c, rule(c.hook)?))),
         );
         (!all.is_empty()).then(|| all.join(". "))
     }
@@ -129,7 +129,7 @@ pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
     };
     format!(
         "no client has passed this node's firewall recently. If clients get no answer, the firewall may be the cause. {}",
-        Vec::from_iter(chains.iter().map(|c| described(c, to))).join(". ")
+        Vec::from_iter(chains.iter().map(|c| chain_advice(c, to))).join(". ")
     )
 }
 
@@ -137,9 +137,9 @@ pub fn suspicion(chains: &[StrictChain], services: &[IpNet]) -> String {
 #[doc(hidden)]
 pub fn in_the_way_of(datapath: Kind, chains: &[StrictChain]) -> Option<String> {
     let advice = |chain: &StrictChain| match (datapath, chain.hook) {
-        (Kind::Nftables, HookPoint::Forward) => Some(described(chain, To::Translated)),
+        (Kind::Nftables, HookPoint::Forward) => Some(chain_advice(chain, To::Translated)),
         (Kind::Nftables, _) => None,
-        (Kind::Ipvs, HookPoint::Forward) => Some(described(chain, To::Ranges(&[]))),
+        (Kind::Ipvs, HookPoint::Forward) => Some(chain_advice(chain, To::Ranges(&[]))),
         (Kind::Ipvs, _) => Some(format!(
             "Chain {} of table {} {} drops everything that its rules do not accept; with IPVS, allow traffic to Service and pod IPs in \
              that chain",
@@ -162,7 +162,7 @@ enum To<'a> {
 /// The maximum number of CIDRs in a suggested firewall rule.
 const MAX_RANGES_PER_RULE: usize = 8;
 
-fn described(c: &StrictChain, to: To<'_>) -> String {
+fn chain_advice(c: &StrictChain, to: To<'_>) -> String {
     let StrictChain {
         family,
         table,

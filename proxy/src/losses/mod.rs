@@ -112,7 +112,7 @@ struct Streak {
     lost: u64,
     attempts: u64,
     /// The number of connection attempts since the last reading with significant losses.
-    calm: u64,
+    attempts_since_loss: u64,
     last: Instant,
     /// When a connection may last have taken this path.
     last_attempt: Instant,
@@ -143,7 +143,7 @@ impl Leg {
 struct Answers {
     last: Instant,
     /// The tolerated time without replies. Replies on long-lived flows show only in conntrack dumps, so this adapts to the observed gaps.
-    patience: Duration,
+    silence_limit: Duration,
 }
 
 #[derive(Debug)]
@@ -210,7 +210,9 @@ impl Losses {
                 self.count(path(Leg::Back), one.half_open, one.completed, now);
             }
             if self.streaks.len() < streaks_before {
-                self.pending.entry(server).and_modify(Pending::cured);
+                self.pending
+                    .entry(server)
+                    .and_modify(Pending::mark_recovered);
             }
         }
     }
@@ -232,12 +234,12 @@ impl Losses {
     fn note_answer(&mut self, server: FrontKey, now: Instant) {
         let answers = self.answering.entry(server).or_insert(Answers {
             last: self.started,
-            patience: MIN_SILENCE,
+            silence_limit: MIN_SILENCE,
         });
         let pause = now.saturating_duration_since(answers.last);
-        let patience = (pause * 2).max(answers.patience * 3 / 4);
+        let silence_limit = (pause * 2).max(answers.silence_limit * 3 / 4);
         answers.last = now;
-        answers.patience = patience.clamp(MIN_SILENCE, MAX_SHOWN_AGE);
+        answers.silence_limit = silence_limit.clamp(MIN_SILENCE, MAX_SHOWN_AGE);
     }
 
     fn count(&mut self, path: Path, lost: u64, succeeded: u64, now: Instant) {
@@ -257,7 +259,7 @@ impl Losses {
             .unwrap_or(Streak {
                 lost: 0,
                 attempts: 0,
-                calm: 0,
+                attempts_since_loss: 0,
                 last: now,
                 last_attempt: now,
                 bypassed: 0,
@@ -268,17 +270,17 @@ impl Losses {
         // Half the failure threshold is enough to continue a streak of lost connections, so that the alarm does not flap.
         if is_failing(lost * 2, attempts) {
             let pause = now.saturating_duration_since(streak.last);
-            if !may_be_noise(path) || streak.calm == 0 && pause < MAX_SHOWN_AGE {
+            if !may_be_noise(path) || streak.attempts_since_loss == 0 && pause < MAX_SHOWN_AGE {
                 streak.lasted += pause.min(MAX_SHOWN_AGE);
             }
             streak.pause = pause.max(streak.pause * 3 / 4);
-            streak.calm = 0;
+            streak.attempts_since_loss = 0;
             streak.last = now;
         } else {
             // After a total loss, one success proves recovery. After a partial loss, a success may be luck.
-            let before = streak.attempts - streak.calm;
-            streak.calm += attempts;
-            let usual_losses = streak.calm * streak.lost / before.max(1);
+            let before = streak.attempts - streak.attempts_since_loss;
+            streak.attempts_since_loss += attempts;
+            let usual_losses = streak.attempts_since_loss * streak.lost / before.max(1);
             if is_total_loss(streak.lost, streak.attempts - streak.lost) || usual_losses >= MIN_LOST
             {
                 return;
@@ -300,11 +302,11 @@ impl Losses {
 impl Streak {
     /// The severity of this streak of losses, assuming that enough connections were lost.
     fn severity(&self, path: Path, answers: Option<&Answers>, now: Instant) -> Severity {
-        let patience = match (path.1, answers) {
+        let silence_limit = match (path.1, answers) {
             _ if !may_be_noise(path) => Duration::ZERO,
             (Leg::Back, None) => Duration::ZERO,
             (Leg::Back, Some(_)) => BURST_TIME,
-            (_, Some(answers)) => answers.patience,
+            (_, Some(answers)) => answers.silence_limit,
             // A UDP Service that has never replied may be receive-only.
             (_, None) => Duration::MAX,
         };
@@ -313,7 +315,7 @@ impl Streak {
         } else {
             now < self.last + MIN_ALARM_AGE
         };
-        if goes_on && (patience..MAX_ALARM_TIME).contains(&self.lasted) {
+        if goes_on && (silence_limit..MAX_ALARM_TIME).contains(&self.lasted) {
             Severity::Alarm
         } else {
             Severity::Note

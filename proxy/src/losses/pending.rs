@@ -24,7 +24,7 @@ pub(super) struct Pending {
     /// The number of connections that began before outcomes were last evaluated, and whose outcome was still unknown then.
     earlier: u64,
     /// How many of the `earlier` connections began before the last recovery. If they turn out to be lost, they start no new loss streak.
-    before_cure: u64,
+    before_recovery: u64,
     held: Sample,
 }
 
@@ -46,7 +46,7 @@ impl Pending {
             since: now,
             begun: 0,
             earlier: 0,
-            before_cure: 0,
+            before_recovery: 0,
             held: Sample::new(),
         }
     }
@@ -56,8 +56,8 @@ impl Pending {
     }
 
     /// Records that the last sample showed a recovery, so that older pending connections start no new loss streak.
-    pub(super) fn cured(&mut self) {
-        self.before_cure = self.earlier;
+    pub(super) fn mark_recovered(&mut self) {
+        self.before_recovery = self.earlier;
     }
 
     /// Adds one counter reading, and returns the connection outcomes that are ready for evaluation. With `has_pickups`, the refusals may
@@ -92,11 +92,11 @@ impl Pending {
             .values_mut()
             .flat_map(|one| [&mut one.unanswered, &mut one.half_open])
         {
-            let old = self.before_cure.min(*lost);
+            let old = self.before_recovery.min(*lost);
             *lost -= old;
-            self.before_cure -= old;
+            self.before_recovery -= old;
         }
-        self.before_cure = self.before_cure.min(self.earlier);
+        self.before_recovery = self.before_recovery.min(self.earlier);
         sample
     }
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use ferrolb_api::view::Protocol;
 
 use super::is_total_loss;
-use crate::datapath::direct::kernel::WayBack;
+use crate::datapath::direct::kernel::ReturnRoute;
 use crate::datapath::direct::kernel::records::Connection;
 use crate::linux::conntrack::{Entry, Phase};
 use crate::plan::FrontKey;
@@ -71,11 +71,11 @@ impl Replies {
         }
     }
 
-    /// Ends a conntrack scan, and returns a client that DSR replies cannot reach. `way_back` returns `None` if a
+    /// Ends a conntrack scan, and returns a client that DSR replies cannot reach. `return_route` returns `None` if a
     /// client's replies leave by the LAN.
     pub(crate) fn unanswerable(
         &mut self,
-        way_back: impl Fn(FrontKey, IpAddr) -> Option<WayBack>,
+        return_route: impl Fn(FrontKey, IpAddr) -> Option<ReturnRoute>,
     ) -> Option<IpAddr> {
         self.completed_before = Vec::new();
         for connection in std::mem::take(&mut self.untracked) {
@@ -86,7 +86,7 @@ impl Replies {
         let mut counts = BTreeMap::<_, (u64, u64)>::new();
         for (fate, clients) in &self.samples {
             for (&client, &(front, count)) in clients {
-                let Some(way) = way_back(front, client) else {
+                let Some(way) = return_route(front, client) else {
                     continue;
                 };
                 let (lost, completed) =

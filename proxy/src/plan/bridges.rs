@@ -19,7 +19,7 @@ fn netfilter_sysctl(family: Family) -> &'static str {
 }
 
 /// Reports pods on one bridge that cannot reach each other through a Service, because the bridged replies bypass netfilter.
-pub(crate) fn unserved_pods(state: &State, bridged_pods: bool) -> Option<Problem> {
+pub(crate) fn unfiltered_pod_bridge(state: &State, bridged_pods: bool) -> Option<Problem> {
     if bridged_pods {
         let text = "--bridged-pods has no effect, because this node has no bridge for pods and its Node has no podCIDR: remove the flag";
         let is_idle = Family::ALL

@@ -12,7 +12,7 @@ use super::ranges::merged;
 use crate::state::State;
 
 /// The warning text for the consequences when local traffic detection misses a pod.
-const FOLLOWS: &str = "connections from such pods to ClusterIPs are masqueraded, and a Service with externalTrafficPolicy Local serves them only from local \
+const CONSEQUENCES: &str = "connections from such pods to ClusterIPs are masqueraded, and a Service with externalTrafficPolicy Local serves them only from local \
  endpoints";
 
 #[doc(hidden)]
@@ -65,7 +65,7 @@ pub fn warnings(state: &State, seen: &mut Seen) -> Vec<Problem> {
             Some((false, example)) => {
                 let texts: Vec<String> = ranges.iter().map(ToString::to_string).collect();
                 let text = format!(
-                    "{} contains none of the pods seen so far, such as {example}, so {FOLLOWS}: set clusterCIDR to the pod CIDRs, or \
+                    "{} contains none of the pods seen so far, such as {example}, so {CONSEQUENCES}: set clusterCIDR to the pod CIDRs, or \
                      choose another detectLocalMode",
                     texts.join(",")
                 );

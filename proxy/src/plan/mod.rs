@@ -63,7 +63,7 @@ impl Reach {
     }
 
     /// Whether this node and its pods reach all endpoints through this address type, while external clients reach only local endpoints.
-    fn short_cuts(self, service: &Service) -> bool {
+    fn bypasses_local_policy(self, service: &Service) -> bool {
         self != Self::ClusterIp && service.external_policy == TrafficPolicy::Local
     }
 }
@@ -108,7 +108,7 @@ impl ServicePlan {
     }
 
     /// Whether connections from outside the cluster are DNATed to an endpoint on another node.
-    pub(crate) fn sends_clients_on(&self) -> bool {
+    pub(crate) fn forwards_to_other_nodes(&self) -> bool {
         let mut fronts = self.ports.iter().flat_map(PortPlan::served);
         let mut backends = self.backends.iter().flatten();
         fronts

@@ -223,14 +223,14 @@ impl Planner<'_, '_> {
             Reach::ClusterIp if self.state.proxy().masquerade_all => Masquerade::Everybody,
             Reach::ClusterIp => Masquerade::Outsiders,
             // Pods of other nodes use their own node's proxy, except for an address that this node alone has.
-            _ if reach.short_cuts(service) && !request.bind => Masquerade::NodeAndFar,
-            _ if reach.short_cuts(service) => Masquerade::Node,
+            _ if reach.bypasses_local_policy(service) && !request.bind => Masquerade::NodeAndFar,
+            _ if reach.bypasses_local_policy(service) => Masquerade::Node,
             _ => Masquerade::Everybody,
         };
         Served {
             bind: request.bind,
             clients,
-            inside_reaches_all: reach.short_cuts(service),
+            inside_reaches_all: reach.bypasses_local_policy(service),
             masquerade,
             sources: of_family
                 .filter(|_| reach == Reach::LoadBalancer)

@@ -17,12 +17,12 @@ impl AssumedRange {
         Self(range)
     }
 
-    pub(super) fn is_in_force(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.0.is_some()
     }
 
     /// Drops the assumed Service CIDR if any of `places` overlaps it. Returns the dropped range.
-    pub(super) fn give_way(
+    pub(super) fn drop_if_overlapping(
         &mut self,
         mut places: impl Iterator<Item = Place>,
         ownership: &mut Ownership,

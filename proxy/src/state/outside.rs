@@ -43,7 +43,7 @@ pub(super) struct Outside {
     /// a MAC address may be very old.
     checked: BTreeMap<IpAddr, Option<LinkAddress>>,
     /// IPs that belong to another member according to the neighbour table, although no object lists them.
-    of_members: BTreeSet<IpAddr>,
+    member_ips: BTreeSet<IpAddr>,
     /// The externalIPs that members announce, as last reported by the speaker.
     announced: BTreeSet<IpAddr>,
     /// The externalIPs that have been in `announced` since a Service first listed them.
@@ -121,11 +121,11 @@ impl Outside {
     }
 
     pub(super) fn is_seen_on_a_member(&self, addr: IpAddr) -> bool {
-        self.of_members.contains(&addr)
+        self.member_ips.contains(&addr)
     }
 
     /// Determines the owner of each externalIP from the neighbour table. Returns the IPs whose ownership changed.
-    pub(super) fn judge(
+    pub(super) fn resolve_owners(
         &mut self,
         around: &Surroundings,
         taken: &BTreeSet<IpAddr>,
@@ -145,7 +145,7 @@ impl Outside {
                 entry.filter(|_| is_taken).cloned()
             });
             if self.announced.contains(&addr) && self.once_announced.insert(addr) {
-                self.of_members.remove(&addr);
+                self.member_ips.remove(&addr);
                 ownership.set_host(addr, None);
                 places.push(Place::Address(addr));
             }
@@ -153,16 +153,16 @@ impl Outside {
                 continue;
             }
             let is_new = entry != old.as_ref();
-            let in_pool = pools.hold(addr);
+            let in_pool = pools.contains(addr);
             let counts = !is_taken || is_new && addr.is_ipv4() && !in_pool;
             let known = ownership.host(addr);
             let mut seen = known.into_iter().chain(entry.filter(|_| counts)).peekable();
             let is_seen = seen.peek().is_some();
             let stranger = seen.find(|link| !is_member(link)).cloned();
             let changed = if in_pool {
-                self.of_members.remove(&addr)
+                self.member_ips.remove(&addr)
             } else {
-                is_seen && stranger.is_none() && self.of_members.insert(addr)
+                is_seen && stranger.is_none() && self.member_ips.insert(addr)
             };
             if changed && !in_pool {
                 tracing::info!(
@@ -184,7 +184,7 @@ impl Outside {
         for addr in old.into_iter().flat_map(|s| s.external_ips.clone()) {
             if ownership.external(addr).next().is_none() {
                 self.checked.remove(&addr);
-                self.of_members.remove(&addr);
+                self.member_ips.remove(&addr);
                 self.once_announced.remove(&addr);
                 ownership.set_host(addr, None);
             }

@@ -35,7 +35,7 @@ impl Pools {
     }
 
     /// Whether a pool contains an address.
-    pub(super) fn hold(&self, addr: IpAddr) -> bool {
+    pub(super) fn contains(&self, addr: IpAddr) -> bool {
         self.0.of(addr).is_some()
     }
 

@@ -172,7 +172,7 @@ impl<D: Datapath> SyncLoop<D> {
                 }
                 () = std::future::ready(()), if self.has_backlog => self.sync().await,
                 () = until(self.datapath.next_deadline()) => self.sync().await,
-                () = inspections.asked() => self.inspect().await,
+                () = inspections.requested() => self.inspect().await,
                 () = sleep_until(self.schedule.next_audit()) => {
                     if self.audit_step().await == Audit::Unfinished {
                         // Netlink replies are immediate, so the audit step has not yielded to other tasks on this thread.
@@ -292,14 +292,14 @@ impl<D: Datapath> SyncLoop<D> {
             self.planner.check_ranges();
         }
         let pass = self.datapath.program(update, &self.planner).await;
-        if self.has_met_flush(pass).await {
+        if self.failed_from_flush(pass).await {
             return self.audit().await;
         }
         self.end_pass(pass, Scope::Changes, began);
     }
 
     /// Whether a sync pass failed because of a newly detected flush of kernel state. The caller then repairs the state before reporting.
-    async fn has_met_flush(&mut self, pass: Pass) -> bool {
+    async fn failed_from_flush(&mut self, pass: Pass) -> bool {
         if pass.is_complete || self.datapath.needs_resync() || self.schedule.is_flushed_often() {
             return false;
         }
@@ -373,7 +373,7 @@ impl<D: Datapath> SyncLoop<D> {
                 self.prepare_ipv6();
                 self.read_surroundings().await;
                 let pass = self.reconcile().await;
-                if self.has_met_flush(pass).await {
+                if self.failed_from_flush(pass).await {
                     return Box::pin(self.audit_step()).await;
                 }
                 self.end_pass(pass, Scope::Everything, began);

@@ -54,7 +54,7 @@ pub(super) struct Desired {
     are_paths_stale: bool,
     peers: Peers,
     /// The members that report a client they cannot reply to, each with the client's IP family and this node's interface to the client.
-    unanswering: BTreeMap<SmolStr, (Family, u32)>,
+    without_return_path: BTreeMap<SmolStr, (Family, u32)>,
     /// The DSR table that the previous agent left. Dropped once target nodes have first been chosen.
     adopted: Option<Adopted>,
     servers: BTreeMap<Server, Arc<Group>>,
@@ -133,15 +133,15 @@ impl Desired {
     }
 
     /// Records the nodes that cannot reply to a client that this node can reach. `lan_to` returns this node's interface to a client.
-    pub(super) fn set_ways_to_clients(&mut self, lan_to: impl Fn(IpAddr) -> Option<u32>) {
+    pub(super) fn set_client_routes(&mut self, lan_to: impl Fn(IpAddr) -> Option<u32>) {
         let reports = self.lans.iter().flat_map(|lans| &lans.kept);
         let clients = reports.filter_map(|(node, kept)| Some((node, kept.unanswerable?)));
         let new = clients.filter_map(|(node, client)| {
             Some((node.clone(), (Family::of(client), lan_to(client)?)))
         });
         let new = BTreeMap::from_iter(new);
-        if self.unanswering != new {
-            self.unanswering = new;
+        if self.without_return_path != new {
+            self.without_return_path = new;
             self.dirty.extend(self.services.keys().cloned());
         }
     }
@@ -220,7 +220,7 @@ impl Desired {
             .unwrap_or_default();
         let old = Vec::from_iter(old.into_iter().filter(|(_, s)| !s.fronts.is_empty()));
         let mut paths = std::mem::take(&mut self.paths);
-        let unanswering = self.unanswering.clone();
+        let without_return_path = self.without_return_path.clone();
         let peers = self.peers.clone();
         if old.is_empty() && self.services.is_empty() {
             // No probes are sent while no Service is steered, so the states of the paths to peers would go stale.
@@ -240,7 +240,7 @@ impl Desired {
             lans: &lans,
             paths: &paths,
             peers: &peers,
-            unanswering: &unanswering,
+            without_return_path: &without_return_path,
             adopted: &adopted,
             assignments,
             is_first,

@@ -46,7 +46,7 @@ impl LinuxSteeringKernel {
 
 /// The route of replies to a client, if they do not leave by the LAN on which its requests arrive.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WayBack {
+pub(crate) struct ReturnRoute {
     /// The index of the route's output interface, or `None` if there is no route.
     pub(crate) interface: Option<u32>,
     pub(crate) fails_rp_filter: bool,
@@ -56,7 +56,7 @@ pub(crate) fn interface_to(client: IpAddr) -> Option<u32> {
     Some(route::get(client, None).ok()??.interface)
 }
 
-pub(crate) fn way_back(address: IpAddr, client: IpAddr, lans: &Lans) -> Option<WayBack> {
+pub(crate) fn return_route(address: IpAddr, client: IpAddr, lans: &Lans) -> Option<ReturnRoute> {
     let interface = interface_to(client);
     let drops = |lan: &Lan| match (client, address) {
         (IpAddr::V4(client), IpAddr::V4(address)) => matches!(
@@ -66,7 +66,7 @@ pub(crate) fn way_back(address: IpAddr, client: IpAddr, lans: &Lans) -> Option<W
         _ => false,
     };
     let is_astray = lans.of(address).all(|lan| Some(lan.index) != interface);
-    is_astray.then(|| WayBack {
+    is_astray.then(|| ReturnRoute {
         interface,
         fails_rp_filter: lans.of(address).any(drops),
     })

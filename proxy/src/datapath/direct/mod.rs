@@ -185,7 +185,7 @@ impl<D: Datapath> Steered<D> {
         if self.has_started {
             let is_node = |address| planner.state().ownership().is_of_a_node(address);
             self.desired
-                .set_ways_to_clients(|client| lan_to(client, is_node));
+                .set_client_routes(|client| lan_to(client, is_node));
             servers.append(&mut self.renew());
             pass.is_complete &= self.sync(servers).await;
             if let Some(table) = &self.table {

@@ -48,7 +48,7 @@ pub(super) struct Path {
     /// The member was Up when the last probe was sent, so that probe may have returned before a failure.
     was_up: bool,
     /// How many more probes are sent at the short interval, because the member's agent has come or gone, or its MAC address has changed.
-    quick: u8,
+    fast_probes_left: u8,
     /// The kernel's count of returned probes at the last step.
     count: u64,
     due: Instant,
@@ -129,13 +129,13 @@ impl Paths {
                 is_current,
                 sent: 0,
                 was_up: true,
-                quick: 0,
+                fast_probes_left: 0,
                 count: 0,
                 due: now,
             });
             if (path.mac, path.is_current) != (mac, is_current) {
                 path.due = now;
-                path.quick = MAX_LOST_PROBES;
+                path.fast_probes_left = MAX_LOST_PROBES;
             }
             if !returns_packets {
                 path.state = if why.is_none() {
@@ -218,7 +218,7 @@ impl Paths {
             }
         }
         let is_urgent = |path: &Path| {
-            path.quick > 0
+            path.fast_probes_left > 0
                 || path.state == State::Untried
                 || path.state == State::Works && path.sent > 0
         };
@@ -230,7 +230,7 @@ impl Paths {
                 } else {
                     ROUTINE_INTERVAL
                 };
-            path.quick = path.quick.saturating_sub(1);
+            path.fast_probes_left = path.fast_probes_left.saturating_sub(1);
             path.sent = path.sent.saturating_add(1);
             (interface, path.mac)
         };

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::desired::Desired;
 use super::group::{Group, Server};
 use super::kernel::records::{Change, Connections, Records, Set};
-use super::kernel::{interface_to, way_back};
+use super::kernel::{interface_to, return_route};
 use super::review::{MIN_IDLE_SECONDS, NewlyIdle, Owned, Review, owned};
 use super::targets::MAX_REPORT_DELAY;
 use crate::datapath::Error;
@@ -84,7 +84,7 @@ impl Reviewer {
     }
 
     /// Passes the target nodes of the `touched` virtual servers to the reviewer thread, and wakes the thread if hash buckets have moved.
-    pub(super) fn follow(&self, desired: &Desired, touched: &BTreeSet<Server>) {
+    pub(super) fn update_targets(&self, desired: &Desired, touched: &BTreeSet<Server>) {
         let mut shared = lock(&self.shared);
         shared.lans = desired.lans().cloned().unwrap_or_default();
         let buckets = |group: &Arc<Group>| (group.targets.clone(), group.affinity.is_some());
@@ -109,7 +109,7 @@ impl Reviewer {
             .iter()
             .any(|members| lacks_report(&members))
         {
-            self.worker.ask().await;
+            self.worker.wake_and_wait().await;
         }
         if let Some(members) = lock(&self.shared).kept.as_ref().filter(lacks_report) {
             members.send_replace(Some(KeptFlows::ALL));
@@ -120,7 +120,7 @@ impl Reviewer {
     pub(super) async fn adopt(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_adopt.extend(fronts);
-            self.worker.ask().await;
+            self.worker.wake_and_wait().await;
         }
     }
 
@@ -311,7 +311,7 @@ impl Thread {
         });
         let entries = listed.await?;
         lock(&self.shared).most_records = review.most_records();
-        self.judge_replies(&lans);
+        self.check_return_path(&lans);
         for (change, set, connections) in review.changes() {
             self.records.change(change, set, connections).await?;
         }
@@ -341,12 +341,12 @@ impl Thread {
         Ok(())
     }
 
-    fn judge_replies(&mut self, lans: &Lans) {
+    fn check_return_path(&mut self, lans: &Lans) {
         self.unanswerable
             .take_if(|(client, interface)| interface_to(*client) != *interface);
         if let Some(client) = self
             .replies
-            .unanswerable(|front, client| way_back(front.0, client, lans))
+            .unanswerable(|front, client| return_route(front.0, client, lans))
             && self.unanswerable.is_none()
         {
             tracing::warn!(

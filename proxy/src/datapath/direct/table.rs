@@ -40,7 +40,7 @@ pub(super) struct SteeringTable<S = NetlinkSocket> {
     retired: BTreeMap<Server, Instant>,
     next_removal: Option<Instant>,
     /// True if the DSR rules are written, but the elements for interfaces and peers have not been updated yet.
-    lacks_lans: bool,
+    needs_lan_elements: bool,
     /// The virtual servers whose open connections are being recorded, and when to check them again.
     postponed: Option<(Vec<Server>, Instant)>,
     /// The thread that syncs the flow records with conntrack. It runs while any virtual server uses DSR.
@@ -64,7 +64,7 @@ impl<S: Socket> SteeringTable<S> {
             hooked: None,
             retired: BTreeMap::new(),
             next_removal: None,
-            lacks_lans: false,
+            needs_lan_elements: false,
             postponed: None,
             reviewer: None,
             kept: config.kept.clone(),
@@ -231,7 +231,7 @@ impl<S: Socket> SteeringTable<S> {
             self.hook(lans, desired, &wanted).await?;
             // Wait until the open connections are recorded. Once a new table has its elements, it returns packets without a record, and
             // another node would reset their connections.
-            if self.lacks_lans
+            if self.needs_lan_elements
                 && self.table.record().servers().is_empty()
                 && wanted.iter().any(|server| self.is_adopting(server))
             {
@@ -239,7 +239,7 @@ impl<S: Socket> SteeringTable<S> {
             }
         }
         if !wanted.is_empty() {
-            if std::mem::take(&mut self.lacks_lans) {
+            if std::mem::take(&mut self.needs_lan_elements) {
                 let ops = self.table.record_mut().set_lans(lans, desired.paths());
                 self.table.commit(&ops).await?;
             }
@@ -254,7 +254,7 @@ impl<S: Socket> SteeringTable<S> {
             self.steer(desired, &wanted).await?;
         }
         if let Some(reviewer) = &self.reviewer {
-            reviewer.follow(desired, &touched);
+            reviewer.update_targets(desired, &touched);
             reviewer.report_once().await;
         }
         if desired.servers().is_empty() {
@@ -331,7 +331,7 @@ impl<S: Socket> SteeringTable<S> {
             self.adopt_flows(wanted.iter().map(|(front, _)| *front).collect())
                 .await;
         }
-        self.lacks_lans = true;
+        self.needs_lan_elements = true;
         Ok(())
     }
 

@@ -35,7 +35,7 @@ pub(super) struct Context<'a> {
     pub(super) lans: &'a Lans,
     pub(super) paths: &'a Paths,
     pub(super) peers: &'a Peers,
-    pub(super) unanswering: &'a BTreeMap<SmolStr, (Family, u32)>,
+    pub(super) without_return_path: &'a BTreeMap<SmolStr, (Family, u32)>,
     pub(super) adopted: &'a Adopted,
     pub(super) assignments: &'a mut Assignments,
     /// Whether the agent is choosing target nodes for the first time since it started, so that recent changes are unknown.
@@ -59,7 +59,7 @@ impl Context<'_> {
     }
 
     /// Whether `node` is excluded because a healthier node has endpoints. The last nodes with endpoints are never excluded.
-    fn is_left_out(&self, node: &str, server: (FrontKey, &Direct)) -> bool {
+    fn is_excluded(&self, node: &str, server: (FrontKey, &Direct)) -> bool {
         let state = self.liveness(node, server);
         let is_better =
             |(other, weight): (&SmolStr, &u32)| *weight > 0 && self.liveness(other, server) < state;
@@ -132,7 +132,7 @@ impl Targets {
         let is_programmed = is_current || was_target || known == has;
         // A node that has been away for long may return with an empty kernel.
         let is_gone = path.state() == State::Failed
-            || cx.liveness(node, server) == PeerState::Down && cx.is_left_out(node, server);
+            || cx.liveness(node, server) == PeerState::Down && cx.is_excluded(node, server);
         if !is_gone && is_programmed {
             self.programmed.extend(has.map(|has| (node.clone(), has)));
         } else if !is_gone && known.is_some() {
@@ -142,8 +142,8 @@ impl Targets {
         match path.state() {
             State::Failed if !lan.members.contains_key(node) => why.or(Some(Exclusion::OtherLan)),
             state if is_broken(state, server) => why.or(Some(Exclusion::Unanswered)),
-            _ if cx.is_left_out(node, server) => Some(Exclusion::Silent),
-            _ if cx.unanswering.get(node) == Some(&(Family::of(front.0), lan.index)) => {
+            _ if cx.is_excluded(node, server) => Some(Exclusion::Silent),
+            _ if cx.without_return_path.get(node) == Some(&(Family::of(front.0), lan.index)) => {
                 Some(Exclusion::NoRouteToClients)
             }
             _ => (!is_programmed).then_some(Exclusion::Silent),
@@ -174,7 +174,7 @@ impl Targets {
                 // With NAT, a node that is down would serve nobody either.
                 let is_down = why == Exclusion::Silent && state != Some(State::Works)
                     || matches!(state, Some(State::Lossy { .. }))
-                    || cx.is_left_out(node, server);
+                    || cx.is_excluded(node, server);
                 missing += if is_down { 0 } else { u64::from(weight) };
             } else {
                 carried += u64::from(weight);
@@ -189,7 +189,7 @@ impl Targets {
         weights.retain(|_, _| !falls_back);
         let nodes = BTreeSet::from_iter(direct.nodes.keys().chain(leaving));
         if cx.is_first {
-            self.recall(server, lan, cx);
+            self.restore_former(server, lan, cx);
         }
         self.remember(&weights, direct.affinity.is_some(), cx);
         self.remember_unreachable(server, cx);
@@ -242,7 +242,7 @@ impl Targets {
                 Other {
                     mac: path.mac(),
                     kept,
-                    has_failed: is_broken(path.state(), server) || cx.is_left_out(node, server),
+                    has_failed: is_broken(path.state(), server) || cx.is_excluded(node, server),
                     gets_no_syn: direct.affinity.is_some() && !serves,
                 },
             );
@@ -279,7 +279,12 @@ impl Targets {
 
     /// Reconstructs the former targets after a start: the targets in the previous agent's DSR table, and the bucket owners as computed
     /// without this node.
-    fn recall(&mut self, (front, direct): (FrontKey, &Direct), lan: &Lan, cx: &mut Context<'_>) {
+    fn restore_former(
+        &mut self,
+        (front, direct): (FrontKey, &Direct),
+        lan: &Lan,
+        cx: &mut Context<'_>,
+    ) {
         let paths = cx
             .paths
             .iter()

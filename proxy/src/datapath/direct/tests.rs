@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use super::buckets::{bucket, owners, server_bit};
 use super::desired::MAX_GROUPS;
 use super::group::elements;
-use super::kernel::WayBack;
+use super::kernel::ReturnRoute;
 use super::kernel::records::Connections;
 use super::paths::MAX_LOSSY_TIME;
 use super::problem::problem;
@@ -218,9 +218,9 @@ impl Node {
 fn a_client_cannot_be_answered_if_its_route_leaves_the_lan_and_only_loses_connections() {
     use Phase::{HalfOpen, Open, Unanswered};
     // The clients .1 and .2 are behind another interface, .3 and .4 behind one that fails rp_filter, and .9 on the LAN.
-    let way_back = |_, client: IpAddr| match client.to_string().rsplit('.').next() {
+    let return_route = |_, client: IpAddr| match client.to_string().rsplit('.').next() {
         Some("9") => None,
-        last => Some(WayBack {
+        last => Some(ReturnRoute {
             interface: Some(if last < Some("3") { 3 } else { 4 }),
             fails_rp_filter: last >= Some("3"),
         }),
@@ -261,7 +261,7 @@ fn a_client_cannot_be_answered_if_its_route_leaves_the_lan_and_only_loses_connec
                     replies.add(&Entry::example(front, client, phase));
                 }
             }
-            replies.unanswerable(way_back)
+            replies.unanswerable(return_route)
         };
         assert_eq!(ask(), expected.map(client), "{flows:?}");
         let has_old_success = flows.iter().any(|(_, phase)| *phase == Some(Open));
@@ -279,7 +279,7 @@ fn a_member_that_cannot_answer_a_client_is_no_target_if_this_node_can() {
     lans.kept.get_mut("c").unwrap().unanswerable = Some([198, 51, 100, 1].into());
     node.hear(lans);
     for (interface, targets) in [(None, "abc"), (Some(3), "abc"), (Some(2), "ab")] {
-        node.desired.set_ways_to_clients(|_| interface);
+        node.desired.set_client_routes(|_| interface);
         node.wait(MAX_REPORT_DELAY * 2);
         assert_eq!(node.targets(), targets);
     }

@@ -53,7 +53,7 @@ pub fn full(
     let free = |addr| !excluded.iter().any(|net: &IpNet| net.contains(&addr));
     let addresses = held.addresses.union(&held.astray).copied();
     all.addresses
-        .extend(addresses.filter(|a| free(*a) || held.is_of_a_service(*a)));
+        .extend(addresses.filter(|a| free(*a) || held.is_service_ip(*a)));
     all.servers
         .extend(unwanted_servers(held, desired, state, marks));
     for (set, elements) in &held.elements {
@@ -182,9 +182,9 @@ impl Phases {
                     match had.get(addr) {
                         Some(h) if h == real => {}
                         Some(h) if real.weight < h.weight => {
-                            self.leaves(turn, Op::SetRealServer(id, *real))
+                            self.retire_real_server(turn, Op::SetRealServer(id, *real))
                         }
-                        _ => self.comes(turn, id, real),
+                        _ => self.add_real_server(turn, id, real),
                     }
                 }
                 for real in had.values().filter(|r| !reals.contains_key(&r.addr)) {
@@ -203,7 +203,7 @@ impl Phases {
                     } else {
                         Op::DelRealServer(id, real.addr)
                     };
-                    self.leaves(turn, op);
+                    self.retire_real_server(turn, op);
                 }
             }
         }
@@ -221,7 +221,7 @@ impl Phases {
         }
     }
 
-    fn comes(&mut self, turn: MasqueradeChange, id: VirtualServerId, real: &RealServer) {
+    fn add_real_server(&mut self, turn: MasqueradeChange, id: VirtualServerId, real: &RealServer) {
         let step = match turn {
             MasqueradeChange::Widens => &mut self.new,
             _ => &mut self.coming,
@@ -229,7 +229,7 @@ impl Phases {
         step.push(Op::SetRealServer(id, *real));
     }
 
-    fn leaves(&mut self, turn: MasqueradeChange, op: Op) {
+    fn retire_real_server(&mut self, turn: MasqueradeChange, op: Op) {
         let step = match turn {
             MasqueradeChange::Narrows => &mut self.gone,
             _ => &mut self.going,

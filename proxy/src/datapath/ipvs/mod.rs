@@ -125,7 +125,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
                     .end((addr, port, protocol), real.addr, Ending::Attempts);
             }
         }
-        if let Some(lacking) = schedulers::newly_lacking(&applied, &self.lowered, self.audit_period)
+        if let Some(lacking) = schedulers::newly_missing(&applied, &self.lowered, self.audit_period)
         {
             let again = self.set_lacking(lacking, planner);
             let ops = diff(self.reconciler.record(), &self.lowered, &again);

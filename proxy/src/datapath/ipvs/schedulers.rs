@@ -23,7 +23,7 @@ fn is_last_resort(name: &str, lowered: &Lowered) -> bool {
 }
 
 /// Returns all missing IPVS schedulers if `applied` reveals a new one that has a substitute, and otherwise `None`.
-pub(super) fn newly_lacking(
+pub(super) fn newly_missing(
     applied: &Applied,
     lowered: &Lowered,
     retry: Duration,

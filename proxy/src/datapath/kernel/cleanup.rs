@@ -230,7 +230,7 @@ impl IpvsRemoval {
         // Remove Service IPs in `excludeCIDRs` too. Without the nftables table, they would expose this node's sockets.
         let is_excluded = |addr: &IpAddr| excluded.iter().any(|net| net.contains(addr));
         let served = held.addresses.iter().copied().filter(is_excluded);
-        let served = served.filter(|addr| held.is_of_a_service(*addr));
+        let served = served.filter(|addr| held.is_service_ip(*addr));
         let ops = Vec::from_iter(served.map(Op::DelAddress));
         refused.extend(self.links.apply(&ops).await);
         Ok(refused.into_iter().map(|(_, error)| error).collect())

@@ -60,7 +60,7 @@ impl Observed {
     }
 
     /// Whether ferrolb's nftables table lists `addr` as a Service IP.
-    pub(crate) fn is_of_a_service(&self, addr: IpAddr) -> bool {
+    pub(crate) fn is_service_ip(&self, addr: IpAddr) -> bool {
         let key = [Key::Addr(addr)].into();
         self.element(set::vip(Family::of(addr)), &key).is_some()
     }

@@ -176,7 +176,7 @@ impl<S: Socket> Parts<S> {
                 // Without IPVS the nftables sets hold all endpoints, so verify now to spare the next audit a large dump.
                 (_, None) => self.nft.apply_verified(run).await,
             };
-            silent |= refusals.iter().any(|(_, e)| e.is_silence());
+            silent |= refusals.iter().any(|(_, e)| e.is_unanswered_or_skipped());
             errors.extend(refusals.into_iter().map(|(i, e)| (start + i, e)));
             start += run.len();
         }

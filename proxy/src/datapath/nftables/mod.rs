@@ -133,7 +133,7 @@ impl<K: NatKernel> Nftables<K> {
             let mut applied = self.reconciler.apply(&ops).await;
             // Without its `vip` element, a local Service IP would expose this node's sockets.
             let held = self.reconciler.record();
-            routes.retain(|op| matches!(op, Op::AddAddress(addr) if held.is_of_a_service(*addr)));
+            routes.retain(|op| matches!(op, Op::AddAddress(addr) if held.is_service_ip(*addr)));
             applied.extend(self.reconciler.apply(&routes).await);
             let now = now();
             for op in &ops {

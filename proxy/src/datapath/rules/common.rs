@@ -115,7 +115,7 @@ pub(crate) fn bridged(passing: Vec<Rule>) -> Chain {
 }
 
 /// The rules that apply `action` to packets from this node and its pods.
-pub(crate) fn insiders(w: &FamilySelectors, action: Statement) -> [Rule; 3] {
+pub(crate) fn local_client_rules(w: &FamilySelectors, action: Statement) -> [Rule; 3] {
     let pod = InSet(w.saddr, set::localsrc(w.family), true);
     [
         rule("own pods reach all endpoints", &[NOT_FROM_FAR, pod, action]),

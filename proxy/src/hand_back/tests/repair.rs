@@ -63,7 +63,7 @@ async fn second_slot(kernel: &FakeTable) -> Option<Value> {
 async fn a_restart_keeps_the_owner_in_its_slot() {
     let kernel = kernel();
     Agent::start(&kernel, "1").await.move_to("2").await;
-    assert!(Agent::start(&kernel, "2").await.table.is_in_force());
+    assert!(Agent::start(&kernel, "2").await.table.is_active());
     assert_eq!(second_slot(&kernel).await, Some(Value::Endpoint(ip(2), 0)));
 }
 
@@ -93,7 +93,7 @@ async fn a_refused_change_is_reported_and_retried_after_a_pause() {
     assert!(agent.table.note().unwrap().contains("CAP_NET_ADMIN"));
     kernel.set_refusing(false);
     agent.round_after(1).await;
-    assert!(!agent.table.is_in_force());
+    assert!(!agent.table.is_active());
     agent.round_after(4).await;
     assert_eq!(agent.table.note(), None);
     assert_eq!(second_slot(&kernel).await, Some(Value::Endpoint(ip(2), 0)));

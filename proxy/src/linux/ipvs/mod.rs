@@ -32,7 +32,7 @@ use super::netlink::{
 use super::{KernelError, Op, Traffic};
 use attr::{CMD_DEST, CMD_SERVICE};
 use message::{FAMILY, HEADER, VERSION, command};
-use operation::{Object, request, why};
+use operation::{Object, error_of, request};
 pub use server::{Forwarding, RealServer, Reals, VirtualServer, VirtualServerId};
 
 /// `CTRL_ATTR_FAMILY_ID`.
@@ -149,7 +149,7 @@ impl<S: Socket> IpVs<S> {
                     }
                 }
                 Outcome::Refused(e) if !set && gone(&e) => {}
-                outcome => errors.extend(why(op, outcome).map(|e| (i, e))),
+                outcome => errors.extend(error_of(op, outcome).map(|e| (i, e))),
             }
         }
         // After an unanswered request, send no more changes until the kernel's state has been read again.
@@ -160,7 +160,7 @@ impl<S: Socket> IpVs<S> {
             self.pass(ops, &exists, true).await
         };
         for (i, op, outcome) in second {
-            errors.extend(why(op, outcome).map(|e| (i, e)));
+            errors.extend(error_of(op, outcome).map(|e| (i, e)));
         }
         errors.into_iter().collect()
     }

@@ -64,7 +64,7 @@ impl Object {
 
 /// The error of an IPVS operation, or `None` on success. For a virtual server, `ENOENT` says that its scheduler is neither built in nor a
 /// module that can be loaded (`ip_vs_add_service`, `ip_vs_edit_service`).
-pub(super) fn why(op: &Op, outcome: Outcome) -> Option<KernelError> {
+pub(super) fn error_of(op: &Op, outcome: Outcome) -> Option<KernelError> {
     match (op, &outcome) {
         (Op::SetVirtualServer(server), Outcome::Refused(e))
             if e.raw_os_error() == Some(Errno::ENOENT as i32) =>

@@ -272,7 +272,7 @@ impl<S: Socket> Links<S> {
                     continue;
                 }
                 Err(e) => {
-                    errors.push((i, e.again()));
+                    errors.push((i, e.duplicate()));
                     continue;
                 }
             };

@@ -117,7 +117,7 @@ pub(super) async fn apply<S: Socket>(
                 |u: &Unit<'_>| (u.index, KernelError::Unanswered { what: u.describe() });
             errors.extend(units.iter().map(unanswered));
         } else {
-            errors.extend(units.iter().map(|u| (u.index, error.again())));
+            errors.extend(units.iter().map(|u| (u.index, error.duplicate())));
         }
     }
     errors.sort_by_key(|(index, _)| *index);

@@ -102,7 +102,10 @@ pub(super) struct DumpedChain {
 }
 
 /// The attributes of an nftables object after its header, if it is in `table`; otherwise `None`.
-fn ours(payload: &[u8], table: TableId) -> Result<Option<Attributes<'_>>, Malformed> {
+fn attributes_in_table(
+    payload: &[u8],
+    table: TableId,
+) -> Result<Option<Attributes<'_>>, Malformed> {
     let name = find(behind(payload, HEADER)?, TABLE)?.and_then(text);
     let is_ours = payload.first() == Some(&table.family.into()) && name == Some(table.name);
     is_ours.then(|| object(payload)).transpose()
@@ -126,7 +129,7 @@ pub(super) fn is_dormant(payload: &[u8]) -> Result<bool, Malformed> {
 
 /// Decodes a set's name and type. `None` if the set is not in `table`.
 pub(super) fn set(payload: &[u8], table: TableId) -> Result<Option<(String, SetKind)>, Malformed> {
-    let Some(block) = ours(payload, table)? else {
+    let Some(block) = attributes_in_table(payload, table)? else {
         return Ok(None);
     };
     let flags = SetFlags::from_bits_retain(block.be32(SET_FLAGS).unwrap_or(0));
@@ -137,7 +140,7 @@ pub(super) fn set(payload: &[u8], table: TableId) -> Result<Option<(String, SetK
 
 /// Decodes a chain. `None` if the chain is not in `table`.
 pub(super) fn chain(payload: &[u8], table: TableId) -> Result<Option<DumpedChain>, Malformed> {
-    ours(payload, table)?.map_or(Ok(None), |block| any_chain(&block))
+    attributes_in_table(payload, table)?.map_or(Ok(None), |block| any_chain(&block))
 }
 
 fn any_chain(block: &Attributes<'_>) -> Result<Option<DumpedChain>, Malformed> {
@@ -215,7 +218,7 @@ pub(super) struct DumpedRule {
 
 /// Decodes a rule. `None` if the rule is not in `table`.
 pub(super) fn rule(payload: &[u8], table: TableId) -> Result<Option<DumpedRule>, Malformed> {
-    let Some(block) = ours(payload, table)? else {
+    let Some(block) = attributes_in_table(payload, table)? else {
         return Ok(None);
     };
     let mut packets = None;
@@ -246,7 +249,7 @@ pub(super) fn element_list(
     chains: &[&'static str],
 ) -> Result<Vec<DumpedElement>, Malformed> {
     let mut out = Vec::new();
-    let Some(block) = ours(payload, table)? else {
+    let Some(block) = attributes_in_table(payload, table)? else {
         return Ok(out);
     };
     for element in block.nested(LIST_ELEMENTS) {

@@ -20,13 +20,16 @@ const FRAMES_PER_HOST: u32 = 5;
 pub(super) struct Allowance {
     arp_limit: Option<NonZeroU32>,
     /// The start time of each ARP resolution that may still be running.
-    asking: Vec<Instant>,
+    resolving: Vec<Instant>,
 }
 
 impl Allowance {
     pub(super) fn new(arp_limit: Option<NonZeroU32>) -> Self {
-        let asking = Vec::new();
-        Self { arp_limit, asking }
+        let resolving = Vec::new();
+        Self {
+            arp_limit,
+            resolving,
+        }
     }
 
     /// Splits `all` into the IPs to probe now and the IPs that wait for a later reading.
@@ -35,15 +38,16 @@ impl Allowance {
         all: impl Iterator<Item = IpAddr>,
         now: Instant,
     ) -> (Vec<IpAddr>, BTreeSet<IpAddr>) {
-        self.asking.retain(|since| now < *since + RESOLUTION_TIME);
+        self.resolving
+            .retain(|since| now < *since + RESOLUTION_TIME);
         let hosts = |limit: NonZeroU32| limit.get().div_ceil(FRAMES_PER_HOST) as usize;
-        let max_asking = self.arp_limit.map_or(usize::MAX, hosts);
+        let max_resolving = self.arp_limit.map_or(usize::MAX, hosts);
         let (mut asked, mut waiting) = (Vec::new(), BTreeSet::new());
         for address in all {
-            let has_room = address.is_ipv6() || self.asking.len() < max_asking;
+            let has_room = address.is_ipv6() || self.resolving.len() < max_resolving;
             if has_room && asked.len() < MAX_PROBED_HOSTS {
                 if address.is_ipv4() {
-                    self.asking.push(now);
+                    self.resolving.push(now);
                 }
                 asked.push(address);
             } else {

@@ -76,7 +76,7 @@ impl ProbeSocket {
 }
 
 /// Writes the Internet checksum of `header` and `covered` into the header's 16-bit word with the index `word`.
-fn summed(mut header: Vec<u8>, word: usize, covered: &[u8]) -> Vec<u8> {
+fn with_checksum(mut header: Vec<u8>, word: usize, covered: &[u8]) -> Vec<u8> {
     let sum = checksum(&[&header, covered].concat(), word);
     header.splice(2 * word..2 * word + 2, sum.to_be_bytes());
     header
@@ -107,7 +107,7 @@ fn packet((address, port, protocol): FrontKey, ttl: u8, bytes: usize) -> Vec<u8>
         IpAddr::V4(address) => {
             let addresses = [PROBE_SOURCE_4.octets(), address.octets()].concat();
             (
-                summed(
+                with_checksum(
                     vec![
                         0x45, 0, total_high, total_low, 0, 0, 0x40, 0, ttl, number, 0, 0,
                     ],
@@ -122,7 +122,7 @@ fn packet((address, port, protocol): FrontKey, ttl: u8, bytes: usize) -> Vec<u8>
             [PROBE_SOURCE_6.octets(), address.octets()].concat(),
         ),
     };
-    let segment = summed(
+    let segment = with_checksum(
         segment,
         word,
         &[&addresses[..], &[0, number, high, low]].concat(),

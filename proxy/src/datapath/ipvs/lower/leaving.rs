@@ -33,12 +33,12 @@ pub struct Clock {
 struct EndpointHistory {
     /// The drain deadline of each removed endpoint. An entry stays while the kernel has the real server, so that a failed removal does not
     /// extend the deadline.
-    leavers: BTreeMap<SocketAddr, Instant>,
+    drain_deadlines: BTreeMap<SocketAddr, Instant>,
     /// Endpoints that are terminating.
     terminating: BTreeSet<IpAddr>,
     /// The grace periods of the endpoints whose Pods do not use the default.
     graces: BTreeMap<IpAddr, Duration>,
-    /// The earliest future deadline in `leavers`.
+    /// The earliest future deadline in `drain_deadlines`.
     next: Option<Instant>,
 }
 
@@ -65,7 +65,7 @@ impl Leaving {
         let lost = |addr: IpAddr| backends().any(|b| b.lost && b.addr.ip() == addr);
         let grace = |b: &Backend| Some((b.addr.ip(), Duration::from_secs(b.grace?.get().into())));
         let graces: BTreeMap<IpAddr, Duration> = backends().filter_map(grace).collect();
-        let mut leavers = BTreeMap::new();
+        let mut drain_deadlines = BTreeMap::new();
         for (id, wanted) in service.draining_mut() {
             let Some((_, had)) = held.servers.get(id) else {
                 continue;
@@ -76,10 +76,10 @@ impl Leaving {
                 if stays || ended() {
                     continue;
                 }
-                let until = before.leavers.get(addr).copied();
+                let until = before.drain_deadlines.get(addr).copied();
                 let grace = graces.get(&addr.ip()).or(before.graces.get(&addr.ip()));
                 let until = until.unwrap_or(clock.now + *grace.unwrap_or(&clock.drain));
-                leavers.insert(*addr, until);
+                drain_deadlines.insert(*addr, until);
                 if until > clock.now {
                     Arc::make_mut(&mut wanted.stay).insert(*addr);
                 }
@@ -88,19 +88,19 @@ impl Leaving {
         let terminating = backends().filter(|b| b.terminating && !b.lost);
         let terminating = terminating.map(|b| b.addr.ip());
         let history = EndpointHistory {
-            next: leavers
+            next: drain_deadlines
                 .values()
                 .filter(|at| **at > clock.now)
                 .min()
                 .copied(),
-            leavers,
+            drain_deadlines,
             graces,
             terminating: terminating.collect(),
         };
         if let Some(next) = history.next {
             self.order.insert((next, key.clone()));
         }
-        if !(history.leavers.is_empty()
+        if !(history.drain_deadlines.is_empty()
             && history.terminating.is_empty()
             && history.graces.is_empty())
         {
@@ -110,7 +110,7 @@ impl Leaving {
 
     pub(super) fn end_dead_drains(&mut self, failed: &FailedEndpoints, now: Instant) {
         for (key, history) in &mut self.services {
-            for (addr, until) in &mut history.leavers {
+            for (addr, until) in &mut history.drain_deadlines {
                 if *until > now && failed.state(addr.ip()) == PeerState::Down {
                     *until = now;
                     if let Some(later) = history.next.replace(now) {

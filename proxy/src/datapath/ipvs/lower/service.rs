@@ -330,7 +330,8 @@ impl ServiceBuilder<'_> {
         let mut wanted = |policy: TrafficPolicy, server: VirtualServer| {
             let parts = made.entry(policy).or_insert_with(|| {
                 let reals = real_servers(plan, targets, policy, drains, may_idle);
-                let stay = may_idle.then(|| staying(plan, port, targets, drains, &reals));
+                let stay =
+                    may_idle.then(|| draining_endpoints(plan, port, targets, drains, &reals));
                 let stay = stay.unwrap_or_default();
                 let stay = if stay.is_empty() {
                     Arc::clone(&ipvs::NO_ENDPOINTS)
@@ -414,7 +415,7 @@ fn real_servers(
 
 /// The endpoints that get no new connections from a virtual server, but keep their existing ones: with `drains`, the endpoints that the
 /// other traffic policy uses, and otherwise all endpoints that are still serving.
-fn staying(
+fn draining_endpoints(
     plan: &ServicePlan,
     port: &PortPlan,
     targets: &Targets,

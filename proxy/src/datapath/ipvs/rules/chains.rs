@@ -8,7 +8,7 @@ use ferrolb_api::view::Protocol;
 
 use super::affinity;
 use crate::datapath::rules::common::{
-    PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, insiders, refuse,
+    PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, local_client_rules, refuse,
 };
 use crate::datapath::rules::{FamilySelectors, SELECTORS, class, count, set};
 use crate::linux::nft::build::{
@@ -78,7 +78,7 @@ pub(super) fn shared_classes() -> Vec<Chain> {
 /// One IP family's verdict chains for a Local policy: the ordinary virtual server has the local endpoints, and the fwmark server has all.
 pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
-    let own = insiders(w, go(class::set_mark(f)));
+    let own = local_client_rules(w, go(class::set_mark(f)));
     let known = rule("IPVS has chosen already", &[CONFIRMED, ACCEPT]);
     let mut mark = [&[known], &own[..]].concat();
     let mut only = mark.clone();

@@ -6,7 +6,7 @@
 use super::DEFAULT_SLOTS;
 use super::name::{self, View};
 use crate::datapath::rules::common::{
-    PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, insiders,
+    PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, local_client_rules,
 };
 use crate::datapath::rules::{FamilySelectors, SELECTORS, class, count, set};
 use crate::linux::nft::build::{
@@ -197,7 +197,7 @@ fn before_choice(w: &FamilySelectors) -> [Chain; 3] {
         rule("count it", &[jump(count::reached(f))]),
         rule("all endpoints", &[go(View::Inside.choose(f))]),
     ];
-    let origin = insiders(w, go(name::inside(f)));
+    let origin = local_client_rules(w, go(name::inside(f)));
     [
         regular(name::service_special(f), special),
         regular(name::inside(f), inside.into()),
