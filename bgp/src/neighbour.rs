@@ -105,8 +105,8 @@ pub(crate) async fn rival(local: IpAddr, router: SocketAddr) -> Option<String> {
     .ok()?;
     has_session(&sockets, local, router).then(|| {
         format!(
-            "another program on this node, such as Calico's BIRD, has a session with this router from {local}, and a router accepts only \
-             one from each address. Give the node a second address, name it in sourceAddress, and add it as a neighbour on the router"
+            "another BGP daemon on this node, such as Calico's BIRD, has a session with this router from {local}, and a router accepts \
+             only one session per source IP. Give the node a second IP, set it as sourceAddress, and add it as a neighbour on the router"
         )
     })
 }

@@ -320,7 +320,7 @@ impl Speaker {
             let is_unheard = watched.is_some_and(|one| one.is_unheard && one.error.is_none())
                 && status.state == SessionState::Established;
             if is_unheard {
-                let advice = "so it notices this node's death only after the hold time. Turn BFD on there, or remove bfdProfile";
+                let advice = "so the router detects a failure of this node only after the hold time. Enable BFD on the router, or remove bfdProfile";
                 faults.insert((
                     kinds::BFD_UNAVAILABLE,
                     format!("{} does not answer BFD, {advice}", address.ip()),

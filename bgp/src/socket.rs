@@ -105,7 +105,7 @@ pub(crate) async fn dial(settings: Settings, hold_time: u16) -> Result<TcpStream
             .and(socket.set_nodelay(true))
             .map(|()| socket)
     });
-    let socket = socket.map_err(|error| format!("no socket can be opened: {error}"))?;
+    let socket = socket.map_err(|error| format!("cannot open a socket: {error}"))?;
     if let Some(source) = settings.source {
         let advice =
             "Give each node a BGPPeer with its own address, and select the node in nodeSelectors";
@@ -129,7 +129,7 @@ pub(crate) async fn dial(settings: Settings, hold_time: u16) -> Result<TcpStream
     match tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address)).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Err(
-            "the router refuses the connection. Check that BGP runs there, and peerPort".to_owned(),
+            "the router refuses the connection. Check peerPort, and that BGP is enabled on the router".to_owned(),
         ),
         Ok(Err(error)) if error.kind() != io::ErrorKind::TimedOut => Err(format!(
             "the router cannot be reached: {error}. Check peerAddress and this node's routes"

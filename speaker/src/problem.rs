@@ -16,22 +16,22 @@ use serde::{Deserialize, Serialize};
 )]
 pub enum Rejected {
     /// The datagram is not in this protocol version's format.
-    #[error("they are not from this version of ferrolb")]
+    #[error("the packets are not from this version of ferrolb")]
     Malformed,
     /// The sender is not a known member.
-    #[error("their sender is not a known member")]
+    #[error("the sender is not a known member")]
     Stranger,
     /// The datagram names this node as its sender.
-    #[error("they are its own, or another node has its name")]
+    #[error("the packets are this node's own, or another node has the same name")]
     Own,
     /// The datagram was encrypted with another key, or was modified.
-    #[error("they were made with another key. Give all nodes the same key file")]
+    #[error("the packets were encrypted with another key. Give all nodes the same key file")]
     Forged,
     /// The datagram was received before.
-    #[error("they were received before")]
+    #[error("the packets are replays")]
     Replayed,
     /// The sender has not answered this node's anti-replay challenge yet.
-    #[error("their sender has yet to answer a challenge")]
+    #[error("the sender has not answered the anti-replay challenge yet")]
     Unproven,
 }
 
@@ -295,106 +295,110 @@ impl fmt::Display for Problem {
                 write!(f, "this node cannot answer ARP and neighbour discovery on this interface, so it announces nothing there: {error}")
             }
             Self::NoPing(Cause::NoRight) => f.write_str(
-                "this node has no permission to ping other nodes, so their addresses move while their agents restart: run as root or give the process the capability CAP_NET_RAW",
+                "this node has no permission to ping other nodes, so their VIPs move while their agents restart: run as root or give the \
+                 process the capability CAP_NET_RAW",
             ),
             Self::NoPing(Cause::Kernel(error)) => write!(
                 f,
-                "this node cannot ping other nodes, so their addresses move while their agents restart: {error}"
+                "this node cannot ping other nodes, so their VIPs move while their agents restart: {error}"
             ),
             Self::NoMemberAddress { .. } => f.write_str(
-                "no address of this node is known, so it cannot hear the other members: give its Node an InternalIP",
+                "this node's IP is unknown, so it cannot communicate with the other members: give its Node an InternalIP",
             ),
             Self::NoMemberPort { cause, .. } => {
-                f.write_str("this node cannot listen for members here, so it neither hears them nor agrees with them: ")?;
+                f.write_str("this node cannot listen for members on this port, so it cannot agree with them on VIP ownership: ")?;
                 match cause {
-                    BindFailure::NoAddress => f.write_str("none of its interfaces has the address: give its Node or its --member an address of this machine"),
-                    BindFailure::Taken => f.write_str("another process has the port: stop that process, or give all nodes another --port"),
+                    BindFailure::NoAddress => f.write_str("no local interface has this IP: set a local IP in the Node object or in --member"),
+                    BindFailure::Taken => f.write_str("another process is using the port: stop that process, or give all nodes another --port"),
                     BindFailure::Kernel(error) => f.write_str(error),
                 }
             }
             Self::OneAddress { members, .. } => write!(
                 f,
-                "members {} have the same address, so only one of them is heard: give each an address of its own",
+                "members {} have the same IP, so only one of them is reachable: give each a unique IP",
                 members.join(" and ")
             ),
             Self::OtherFamily { members, .. } => write!(
                 f,
-                "it cannot talk to {}, because one side uses IPv4 and the other IPv6: give all members an address of one family",
+                "this node cannot reach {}, because one side uses IPv4 and the other IPv6: give all members IPs of the same family",
                 members.join(", ")
             ),
             Self::Alone { members, port, .. } => write!(
                 f,
-                "it hears none of the other members ({}), so each of them may announce the same addresses: if their agents run, open UDP port {port} between the nodes, and give all of them the same key",
+                "this node receives nothing from any other member ({}), so several nodes may announce the same VIPs: if their agents are \
+                 running, open UDP port {port} between the nodes, and give all of them the same key",
                 members.join(", ")
             ),
             Self::Apart { members, port, .. } => write!(
                 f,
-                "it receives nothing from members that are alive ({}), so it may notice a failure late: open UDP port {port} from them to \
-                 this node",
+                "this node receives nothing from live members ({}), so it may detect a failure late: open UDP port {port} from them to this \
+                 node",
                 members.join(", ")
             ),
             Self::Missed { members, port, .. } => write!(
                 f,
-                "members that are alive ({}) receive nothing from it, so they may notice a failure late: open UDP port {port} from this \
-                 node to them",
+                "live members ({}) receive nothing from this node, so they may detect a failure late: open UDP port {port} from this node to \
+                 them",
                 members.join(", ")
             ),
             Self::OldKey { members, .. } => write!(
                 f,
-                "it has a new key, and {} still use the previous one: put the new key file there too. Until then both keys count, and a node that \
-                 restarts may not hear the others",
+                "this node has a new key, and {} still use the previous one: copy the new key file to those nodes. Until then both keys are \
+                 accepted, and a node that restarts may lose contact with the others",
                 members.join(", ")
             ),
             Self::Mute { port, .. } => write!(
                 f,
-                "the other members do not receive what it sends and have taken its addresses over, so it announces nothing: open UDP port {port} from this node to the others"
+                "the other members do not receive this node's messages and have taken over its VIPs, so it announces nothing: open UDP port \
+                 {port} from this node to the others"
             ),
             Self::Deaf { .. } => f.write_str(
-                "nothing arrives at this node from the network, neither from the other members nor from any other station, so it announces nothing: check its cable, the port of its switch, and its packet filters",
+                "this node receives no traffic from other members or any other host, so it announces nothing: check its cable, switch port and packet filters",
             ),
             Self::NoCarrier { .. } => f.write_str(
-                "the members talk through it, but it has no carrier, so this node announces only on its other LANs, and only what no member \
-                 with a carrier takes over: check that it is up, its cable, and its switch",
+                "the interface for member traffic has no carrier, so this node announces only on its other LANs, and only VIPs that no member \
+                 with a carrier takes over: check the link state, the cable and the switch",
             ),
             Self::CutOff { members, .. } => write!(
                 f,
-                "it has a carrier, but members that reach its LAN ({}) do not answer there, so this node announces nothing on it: check the \
-                 VLANs of its port on the switch",
+                "the interface has a carrier, but members that reach its LAN ({}) do not answer there, so this node announces nothing on it: \
+                 check the VLANs of its switch port",
                 members.join(", ")
             ),
             Self::SplitLan { members, .. } => write!(
                 f,
-                "members that are alive ({}) no longer answer on its LAN, so clients may not reach the addresses of one side: check the \
-                 VLANs of both sides' ports on the switch",
+                "live members ({}) no longer answer on this interface's LAN, so clients may not reach one side's VIPs: check the VLANs of both \
+                 sides' switch ports",
                 members.join(", ")
             ),
-            Self::Dropped { member: Some(_), why, .. } => write!(f, "this node drops its packets, so both may announce the same addresses: {why}"),
+            Self::Dropped { member: Some(_), why, .. } => write!(f, "this node drops the member's packets, so both may announce the same VIPs: {why}"),
             Self::Dropped { member: None, why, .. } => write!(
                 f,
-                "no member has this address, so this node drops its packets: {why}. If it is a node, add it to --member, or give its Node this \
-                 InternalIP. Otherwise find out what sends them"
+                "no member has this IP, so this node drops its packets: {why}. If the sender is a node, add it to --member, or give its Node \
+                 this InternalIP. Otherwise identify the sender"
             ),
             Self::Slow { multiplier, failover_ms, .. } => write!(
                 f,
-                "this node is late so often that the others wait {multiplier} times longer before they take its addresses over, up to {failover_ms} ms: give it more processor time"
+                "this node stalls so often that other members wait {multiplier} times longer, up to {failover_ms} ms, before taking over its \
+                 VIPs: give the agent more CPU time"
             ),
             Self::KernelAnswers { address, .. } => write!(
                 f,
-                "it has the address {address} of a Service, and the kernel answers ARP for all addresses on it, on every node. Set strictARP: true in \
-                 kube-proxy's configuration, or run `sysctl net.ipv4.conf.all.arp_ignore=1` on every node"
+                "the interface has the Service IP {address}, and the kernel answers ARP for all IPs on this interface, on every node. Set \
+                 strictARP: true in kube-proxy's configuration, or run `sysctl net.ipv4.conf.all.arp_ignore=1` on every node"
             ),
             Self::Unserved { .. } => f.write_str(
-                "the other proxy on this machine says that it does not serve, or no longer answers its health check, so other nodes take over the \
-                 addresses of this one: see the log of that proxy",
+                "the other service proxy on this node is unhealthy or no longer answers its health check, so other nodes take over this node's \
+                 VIPs: see that proxy's log",
             ),
             Self::Carried { address, prefix, interface, announcer } => {
-                write!(f, "interface {interface} of this node has this address of a Service, so its kernel answers for it")?;
+                write!(f, "this VIP is assigned to local interface {interface}, so the kernel answers for it")?;
                 if let Some(node) = announcer {
                     write!(f, " as well as node {node}, which announces it")?;
                 }
                 let whole = Family::of(*address).bits();
                 if *prefix < whole {
-                    f.write_str(". If it is an address of the node itself, take it out of the pool")?;
+                    f.write_str(". If the IP belongs to the node, remove it from the pool")?;
                 }
                 write!(
                     f,
@@ -403,7 +407,8 @@ impl fmt::Display for Problem {
             }
             Self::Leap { field, said, bound, .. } => write!(
                 f,
-                "it sent {said} as {field}, but no valid value can exceed {bound}, so the value was ignored: restart its agent, and find out what else has the members' key"
+                "the member sent {said} as {field}, but no valid value can exceed {bound}, so the value was ignored: restart its agent, and \
+                 find out what else has the shared key"
             ),
         }
     }

@@ -207,7 +207,7 @@ impl fmt::Display for Note {
         match self {
             Self::OlderMembers(members) => write!(
                 f,
-                "members of an older version ({}) send no hello frames, {effect}, and their LANs are not known: update them",
+                "members running an older version ({}) send no hello frames, {effect}, and their LANs are unknown: upgrade them",
                 members.join(", ")
             ),
             Self::NoHellos { interface, members } => write!(
@@ -224,17 +224,20 @@ impl fmt::Display for Conflict {
         match &self.member {
             Some(member) if self.heard => write!(
                 f,
-                "member {member} ({}) answers for this address too, although this node announces it: if another proxy serves Services there in IPVS mode, set strictARP to true in its configuration",
+                "member {member} ({}) answers for this VIP too, although this node announces it: if another proxy serves Services there in \
+                 IPVS mode, set strictARP to true in its configuration",
                 self.mac
             ),
             Some(member) => write!(
                 f,
-                "member {member} ({}) announces this address too, because it and this node do not hear each other: open UDP port {} between the two, and give both the same key",
+                "member {member} ({}) announces this VIP too, because it and this node cannot reach each other: open UDP port {} between the \
+                 two, and give both the same key",
                 self.mac, self.port
             ),
             None => write!(
                 f,
-                "a host with the Ethernet address {}, which belongs to no known member, claims this address too: remove the address from that host or from the pool. If it is a node, open UDP port {} between it and this node, and give both the same key",
+                "a host with MAC address {}, which belongs to no known member, claims this VIP too: remove the IP from that host or from the \
+                 pool. If the host is a node, open UDP port {} between it and this node, and give both the same key",
                 self.mac, self.port
             ),
         }
@@ -266,7 +269,7 @@ mod tests {
         ] {
             let said = conflict.to_string();
             assert!(said.starts_with(says), "{said}");
-            assert!(!said.contains("remove the address"), "{said}");
+            assert!(!said.contains("remove the IP"), "{said}");
         }
         let said = conflict(None, false).to_string();
         assert!(said.contains("belongs to no known member"), "{said}");

@@ -146,7 +146,7 @@ impl Sessions {
                 };
                 let port = socket::port(is_multihop);
                 let listening = listening.map_err(|error| {
-                    format!("BFD cannot listen on UDP port {port}: {error}. Only one program on a node can run BFD: stop the other, or remove bfdProfile")
+                    format!("BFD cannot listen on UDP port {port}: {error}. Only one process per node can run BFD: stop the other BFD daemon, or remove bfdProfile")
                 });
                 watched.sender = listening.and_then(|()| {
                     socket::sender(*peer, settings.source)

@@ -70,10 +70,10 @@ impl Notification {
     /// Advice for the administrator, if a router has sent this notification.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         Some(match (self.code, self.subcode) {
-            (2, 2) => "Make myASN the number that the router expects of this node",
-            (2, 3) => "Give each node a routerID of its own, or leave the field out",
-            (2, 6) => "Set holdTime to what the router allows",
-            (2, 7) => "Enable the family of peerAddress for this node on the router",
+            (2, 2) => "Set myASN to the ASN that the router expects for this node",
+            (2, 3) => "Give each node a unique routerID, or omit the field",
+            (2, 6) => "Set holdTime to a value that the router allows",
+            (2, 7) => "Enable the address family of peerAddress for this node on the router",
             (CEASE, 1) => "Raise the router's limit, or aggregate the routes",
             (CEASE, 3 | 5) => "Add this node's address as a neighbour on the router",
             _ => return None,
@@ -84,8 +84,8 @@ impl Notification {
 impl fmt::Display for Notification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let words = match (self.code, self.subcode) {
-            (1, _) => "the header of a message is wrong",
-            (2, 1) => "the version of BGP is not supported",
+            (1, _) => "a message header is invalid",
+            (2, 1) => "the BGP version is not supported",
             (2, 2) => "the AS number is not the expected one",
             (2, 3) => "the router ID is not accepted",
             (2, 6) => "the hold time is not accepted",
@@ -94,19 +94,19 @@ impl fmt::Display for Notification {
             (3, 8) => "the next hop is not accepted",
             (3, 11) => "the AS path is not accepted",
             (3, _) => "an UPDATE message is not accepted",
-            (4, _) => "nothing has arrived within the hold time",
-            (5, _) => "a message was not expected",
+            (4, _) => "the hold timer expired",
+            (5, _) => "an unexpected message arrived",
             (CEASE, 1) => "there are too many prefixes",
-            (CEASE, 2) => "it was shut down",
+            (CEASE, 2) => "administrative shutdown",
             (CEASE, 3) => "the peer was removed from the configuration",
-            (CEASE, 4) => "an administrator has reset it",
+            (CEASE, 4) => "administrative reset",
             (CEASE, 5) => "the connection is rejected",
             (CEASE, 6) => "the configuration has changed",
             (CEASE, 7) => "there is another connection from the same address",
             (CEASE, 8) => "resources are exhausted",
-            (CEASE, 10) => "BFD has lost the other side",
-            (8, _) => "the other side does not read its messages",
-            _ => "no known reason is given",
+            (CEASE, 10) => "the BFD session is down",
+            (8, _) => "the send hold timer expired because the peer is not reading messages",
+            _ => "unknown reason",
         };
         write!(f, "{words} (code {}/{})", self.code, self.subcode)?;
         match (self.code, self.subcode, self.data.as_slice()) {

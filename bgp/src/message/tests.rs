@@ -182,7 +182,7 @@ fn a_wrong_header_is_refused_before_its_body_has_come() {
 fn a_routers_note_stays_text() {
     let words = Notification::decode(b"\x06\x09\x06\x02\x06a\x1b[2J\n").to_string();
     assert!(
-        words.starts_with("it was shut down (code 6/2), with the note "),
+        words.starts_with("administrative shutdown (code 6/2), with the note "),
         "{words}"
     );
     assert!(!words.contains(char::is_control), "{words:?}");

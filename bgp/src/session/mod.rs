@@ -271,11 +271,9 @@ impl Session {
                     self.input = rest.to_vec();
                     return;
                 }
-                Err(error) => self.fail(
-                    error,
-                    ". Check that peerPort is the router's port for BGP",
-                    now,
-                ),
+                Err(error) => {
+                    self.fail(error, ". Check that peerPort is the router's BGP port", now)
+                }
             }
         }
     }

@@ -156,7 +156,7 @@ fn a_router_that_reads_nothing_or_sends_a_full_table_costs_no_memory() {
             .status()
             .last_error
             .unwrap()
-            .contains("does not read")
+            .contains("is not reading")
     );
 }
 

@@ -313,7 +313,7 @@ impl Table {
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let conflict = self.conflicts.first_key_value().and_then(|((_, prefix), pair)| {
             let [first, second] = pair.map(|index| self.config.advertisements().get(index).map(|one| &one.object.key));
-            let text = format!("differs from that of {} for {prefix} on this node, and the higher one is used: make them the same", first?.name());
+            let text = format!("differs from the value in {} for {prefix} on this node, and the higher value is used: set the same value in both", first?.name());
             Some(Problem::new(Subject::object_of(Kind::BgpAdvertisement, second?.clone()), Cause::Invalid { text }).field("spec.localPref"))
         });
         self.config

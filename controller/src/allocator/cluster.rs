@@ -147,13 +147,17 @@ impl ClusterIps {
                 return Err(Outcome::new(
                     Reason::AddressInUse,
                     FIELD,
-                    format!("it names {ip}, which Service {holder} has: name another one, or none"),
+                    format!(
+                        "the Service requests {ip}, which Service {holder} has: request another ClusterIP, or omit the field"
+                    ),
                 ));
             }
         }
         for ip in &service.cluster_ips {
             if let Some(why) = exclusions.refusal(*ip) {
-                let text = format!("it names {ip}, {why}: name another one, or none");
+                let text = format!(
+                    "the Service requests {ip}, {why}: request another ClusterIP, or omit the field"
+                );
                 return Err(Outcome::new(Reason::AddressOwned, FIELD, text));
             }
         }
@@ -208,7 +212,7 @@ impl ClusterIps {
                 return Err(Outcome::new(
                     Reason::NoClusterIp,
                     FIELD,
-                    "no range for ClusterIPs is configured: set --service-cidr, or name an address",
+                    "no ClusterIP range is configured: set --service-cidr, or specify a ClusterIP",
                 ));
             }
             return Ok(());
@@ -227,7 +231,7 @@ impl ClusterIps {
                 Reason::NoClusterIp,
                 FAMILIES_FIELD,
                 format!(
-                    "it asks for {family}, but --service-cidr has no {family} range: add one, or ask for the other family"
+                    "the Service requests {family}, but --service-cidr has no {family} range: add one, or request the other IP family"
                 ),
             ));
         }
@@ -257,7 +261,7 @@ impl ClusterIps {
             return Err(Outcome::new(
                 Reason::NoClusterIp,
                 FIELD,
-                format!("no address is left in {}: {cure}", full.join(" and ")),
+                format!("no ClusterIP is left in {}: {cure}", full.join(" and ")),
             ));
         }
         if service.dual_stack == DualStack::Require && held.len() < 2 && needed {

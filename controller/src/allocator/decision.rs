@@ -288,7 +288,7 @@ impl Decision {
             }
             Progress::Refused(why) | Progress::Pending(_, Some(why)) => why.clone(),
             Progress::Pending(_, None) => {
-                Outcome::new(Reason::PoolExhausted, "", "no address was found")
+                Outcome::new(Reason::PoolExhausted, "", "no load-balancer IP was found")
             }
         };
         keeps(why, &self.addresses, pool, self.evicted.as_ref(), pools)
@@ -401,7 +401,7 @@ impl Decision {
                         *reason,
                         "",
                         format!(
-                            "it has the same address as Service {holder}, but the two may not share it: change or delete one of them"
+                            "the Service has the same IP as Service {holder}, but the two may not share it: change or delete one of them"
                         ),
                     )),
                 }
@@ -409,7 +409,7 @@ impl Decision {
             Ok(request) if good && self.stays_despite(&request, state) => {
                 let asked = list(request.addresses());
                 let text = format!(
-                    "it asks for {asked}, but this annotation moves no Service that has an address: remove it, or ask with metallb.io/loadBalancerIPs"
+                    "the Service requests {asked}, but this annotation does not change an assigned IP: remove the annotation, or use metallb.io/loadBalancerIPs"
                 );
                 Progress::Refused(Outcome::new(Reason::InvalidRequest, request.field, text))
             }
@@ -483,12 +483,12 @@ impl Decision {
         let why = if state.may_lack_pools() {
             "A pool is refused or cannot be read: correct that pool"
         } else if state.are_pools_disputed() {
-            "It keeps the address until most members have the same pools: put the same manifests on every node"
+            "The Service keeps the IP until most members have the same pools: put the same manifests on every node"
         } else {
             return None;
         };
         let text = format!(
-            "its address is in no pool, so a node that starts now does not announce it. {why}"
+            "the Service's IP is in no pool, so a newly started node does not announce it. {why}"
         );
         Some(Outcome::new(Reason::OutsidePools, "", text))
     }

@@ -38,7 +38,7 @@ impl<'a> Exclusions<'a> {
         if let Some(pool) = pool.filter(|_| !within) {
             let name = pool.key.name();
             return Some(format!(
-                "which is in pool {name}, whose addresses are for load balancers"
+                "which is in pool {name}, a pool of load-balancer IPs"
             ));
         }
         if let Some(owner) = self.user(ip) {
@@ -47,15 +47,15 @@ impl<'a> Exclusions<'a> {
         // ClusterIPs are not probed for conflicts on the LAN.
         if !within && let Some(net) = self.state.ownership().found_subnet(ip) {
             return Some(format!(
-                "which is in the subnet {net} of a node, where a host may have it"
+                "which is in the node subnet {net}, where a host may be using it"
             ));
         }
         // Private IPs are allowed, because manifests exported from another cluster use that cluster's Service CIDR.
         if !within && !is_private(ip) {
-            return Some("which is a public address outside of --service-cidr".to_owned());
+            return Some("which is a public IP outside --service-cidr".to_owned());
         }
         let held = self.is_load_balancer_address(ip);
-        held.then(|| "which is the load-balancer address of a Service".to_owned())
+        held.then(|| "which is a Service's load-balancer IP".to_owned())
     }
 
     pub(super) fn is_load_balancer_address(&self, ip: IpAddr) -> bool {

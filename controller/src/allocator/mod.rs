@@ -114,7 +114,7 @@ impl Allocator {
     }
 
     /// Replaces the assignments with those that the standalone agents agreed on. Returns the Services to pass to the next `decide`.
-    #[must_use = "what is not decided again is missing in the index"]
+    #[must_use = "an unchanged assignment is missing from the index"]
     pub fn rebase(&mut self, agreed: &Assignments) -> BTreeSet<ObjectKey> {
         let moved = moved(&self.assignments, agreed);
         // If many assignments changed, rebuilding the indexes is cheaper than updating them per Service.

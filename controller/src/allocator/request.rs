@@ -125,7 +125,7 @@ impl Request {
                 return Err(Outcome::new(
                     Reason::InvalidRequest,
                     SPEC_FIELD,
-                    "addresses are requested both in spec.loadBalancerIP and in the annotation loadBalancerIPs: keep one of them",
+                    "IPs are requested in both spec.loadBalancerIP and the loadBalancerIPs annotation: keep one of them",
                 ));
             }
             None => (notes.requested.clone(), foreign.unwrap_or(ANNOTATION_FIELD)),
@@ -136,7 +136,7 @@ impl Request {
                 Reason::InvalidRequest,
                 field,
                 format!(
-                    "it asks for {}: keep at most one address per family",
+                    "the Service requests {}: keep at most one IP per family",
                     list(&asked)
                 ),
             ));
@@ -147,7 +147,7 @@ impl Request {
                 Reason::FamilyMismatch,
                 field,
                 format!(
-                    "it asks for {}, but its ClusterIPs and spec.ipFamilyPolicy need {}: ask for that, or change spec.ipFamilies and spec.ipFamilyPolicy",
+                    "the Service requests {}, but its ClusterIPs and spec.ipFamilyPolicy need {}: request matching IPs, or change spec.ipFamilies and spec.ipFamilyPolicy",
                     list(&asked),
                     families.describe()
                 ),
@@ -195,7 +195,7 @@ impl Request {
         }
         if !self.families.fit(&ips) {
             let text = format!(
-                "pool {pool} reserves {} for it, but it needs {}: reserve both",
+                "pool {pool} reserves {} for the Service, which needs {}: reserve both",
                 list(&ips),
                 self.families.describe()
             );

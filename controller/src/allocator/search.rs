@@ -71,8 +71,9 @@ impl<'a> Search<'a> {
                         return outcome;
                     }
                     let owned = owned(&[pool], self.context);
-                    let text =
-                        format!("pool {name} has no address left for it{owned}: extend the pool");
+                    let text = format!(
+                        "pool {name} has no IP left for the Service{owned}: extend the pool"
+                    );
                     self.exhausted(&[pool], text)
                 })
             }
@@ -94,7 +95,7 @@ impl<'a> Search<'a> {
                     let owned = owned(&open, self.context);
                     let broken = more(self.context.state().broken_pool());
                     let text = format!(
-                        "no address is left for it in {names}{owned}: extend a pool{broken}"
+                        "no IP is left for the Service in {names}{owned}: extend a pool{broken}"
                     );
                     self.exhausted(&open, text)
                 })
@@ -147,7 +148,7 @@ impl<'a> Search<'a> {
                     Reason::PoolExhausted,
                     FAMILIES_FIELD,
                     format!(
-                        "it needs an {family} address, and no range of {} is {family}: add one, or set spec.ipFamilies of the Service",
+                        "the Service needs an {family} address, and no range of {} is {family}: add one, or set the Service's spec.ipFamilies",
                         names.join(", ")
                     ),
                 )
@@ -155,7 +156,9 @@ impl<'a> Search<'a> {
             Families::Both => Outcome::new(
                 Reason::PoolExhausted,
                 FAMILY_FIELD,
-                format!("{message}; it needs an IPv4 and an IPv6 address from the same pool"),
+                format!(
+                    "{message}; the Service needs an IPv4 and an IPv6 address from the same pool"
+                ),
             ),
             _ => Outcome::new(Reason::PoolExhausted, self.request.field, message),
         }
@@ -164,15 +167,17 @@ impl<'a> Search<'a> {
     fn named<'p>(&self, name: &str, state: &'p State) -> Result<&'p IpAddressPool, Outcome> {
         let Some(pool) = state.pools().get(name) else {
             let text = match (state.why_not(name), &state.settings().pool_namespace) {
-                (Some(why), _) => format!("it asks for pool {name}, but {why}"),
+                (Some(why), _) => format!("the Service requests pool {name}, but {why}"),
                 _ if let Some(near) = state.pools().like(name) => {
-                    format!("it asks for pool {name}, which does not exist: did you mean {near}?")
+                    format!(
+                        "the Service requests pool {name}, which does not exist: did you mean {near}?"
+                    )
                 }
                 (None, Some(namespace)) => format!(
-                    "it asks for pool {name}, but there is none in namespace {namespace}: request an existing pool, or create this one there"
+                    "the Service requests pool {name}, which does not exist in namespace {namespace}: request an existing pool, or create this one there"
                 ),
                 (None, None) => format!(
-                    "it asks for pool {name}, which does not exist: request an existing pool, or create this one"
+                    "the Service requests pool {name}, which does not exist: request an existing pool, or create this one"
                 ),
             };
             return Err(Outcome::new(Reason::UnknownPool, POOL_FIELD, text));
@@ -180,11 +185,13 @@ impl<'a> Search<'a> {
         let namespaces = state.namespaces();
         if !may_use(pool, self.service, namespaces) {
             let unknown = unknown_namespace(pool, self.service, namespaces);
-            let why = unknown.unwrap_or_else(|| "change one of them".to_owned());
+            let why = unknown.unwrap_or_else(|| "change the pool or the Service".to_owned());
             return Err(Outcome::new(
                 Reason::OutsidePools,
                 POOL_FIELD,
-                format!("it asks for pool {name}, whose serviceAllocation excludes it: {why}"),
+                format!(
+                    "the Service requests pool {name}, whose serviceAllocation excludes it: {why}"
+                ),
             ));
         }
         Ok(pool)
@@ -199,9 +206,9 @@ impl<'a> Search<'a> {
         for ip in asked {
             let refuse = |reason, why: String| {
                 let asks = if self.request.reserved {
-                    "a pool reserves for it"
+                    "the Service's reserved IP is"
                 } else {
-                    "it asks for"
+                    "the Service requests"
                 };
                 let text = format!("{asks} {ip}, {why}");
                 Err(Outcome::new(reason, self.request.field, text))
@@ -209,7 +216,7 @@ impl<'a> Search<'a> {
             let owned = |owner: Owner| {
                 refuse(
                     Reason::AddressOwned,
-                    format!("which belongs to {owner}: ask for another address"),
+                    format!("which belongs to {owner}: request another IP"),
                 )
             };
             let Some(pool) = pools.containing(*ip) else {
@@ -218,16 +225,14 @@ impl<'a> Search<'a> {
                 }
                 let why = match self.context.state().offered(*ip) {
                     Some(pool) => format!(
-                        "which is in pool {pool}, but that pool is not in force: correct the mistake that is reported about it"
+                        "which is in pool {pool}, but that pool is not active: fix the error reported for the pool"
                     ),
                     None if range::is_unusable(*ip) => {
-                        "which no Service can have: ask for another address".to_owned()
+                        "which no Service can use: request another IP".to_owned()
                     }
                     None => {
                         let broken = more(self.context.state().broken_pool());
-                        format!(
-                            "which is in no pool: add it to one, or ask for another address{broken}"
-                        )
+                        format!("which is in no pool: add it to one, or request another IP{broken}")
                     }
                 };
                 return refuse(Reason::OutsidePools, why);
@@ -239,7 +244,7 @@ impl<'a> Search<'a> {
                 return refuse(
                     Reason::OutsidePools,
                     format!(
-                        "which is in pool {name}, but the rest of the request is for another pool: ask for addresses from one pool"
+                        "which is in pool {name}, but the rest of the request is for another pool: request IPs from one pool"
                     ),
                 );
             }
@@ -247,7 +252,7 @@ impl<'a> Search<'a> {
                 return refuse(
                     Reason::OutsidePools,
                     format!(
-                        "but the serviceAllocation of pool {name} excludes this Service: change one of them"
+                        "but the serviceAllocation of pool {name} excludes this Service: change the pool or the Service"
                     ),
                 );
             }
@@ -255,7 +260,7 @@ impl<'a> Search<'a> {
                 return refuse(
                     Reason::OutsidePools,
                     format!(
-                        "which avoidBuggyIPs excludes from pool {name}: ask for an address that does not end in 0 or 255"
+                        "which avoidBuggyIPs excludes from pool {name}: request an IP that does not end in 0 or 255"
                     ),
                 );
             }
@@ -276,7 +281,7 @@ impl<'a> Search<'a> {
                 let class = self.context.state().settings().class.as_deref();
                 if holds.is_some_and(|s| s.balancer(class) == Balancer::Other) {
                     let text = format!(
-                        "which another load balancer gave to Service {holder}: ask for another address"
+                        "which another load balancer assigned to Service {holder}: request another IP"
                     );
                     return refuse(reason, text);
                 }
@@ -416,27 +421,27 @@ fn quota(pool: &IpAddressPool, most: u32, namespace: &str) -> String {
     let (closed, pool) = (pool.closed, pool.key.name());
     if closed {
         return format!(
-            "pool {pool} gives no address, because one of its ferrolb.io annotations has a mistake: `ferrolb status` names it"
+            "pool {pool} assigns no IPs, because one of its ferrolb.io annotations is invalid: `ferrolb status` shows which"
         );
     }
     let has = match most {
-        0 => format!("pool {pool} grants no address to namespace {namespace}"),
-        1 => format!("namespace {namespace} has the one address that pool {pool} grants it"),
-        _ => format!("namespace {namespace} has the {most} addresses that pool {pool} grants it"),
+        0 => format!("pool {pool} has a quota of 0 IPs for namespace {namespace}"),
+        1 => format!("namespace {namespace} has reached its quota of 1 IP in pool {pool}"),
+        _ => format!("namespace {namespace} has reached its quota of {most} IPs in pool {pool}"),
     };
-    format!("{has}: raise the annotation ferrolb.io/quota of the pool, or delete a Service")
+    format!("{has}: raise the pool's ferrolb.io/quota annotation, or delete a Service")
 }
 
 fn why(reason: Reason, holder: &ObjectKey) -> String {
     match reason {
         Reason::PortClash => format!(
-            "where Service {holder} has the same port and protocol: change the port, or ask for another address"
+            "where Service {holder} has the same port and protocol: change the port, or request another IP"
         ),
         Reason::NamespaceFenced => format!(
-            "which Service {holder} of another namespace has, and the annotation ferrolb.io/share-across-namespaces of the pool forbids to share it: ask for another address"
+            "which Service {holder} in another namespace has, and the pool's ferrolb.io/share-across-namespaces annotation forbids sharing: request another IP"
         ),
         _ => format!(
-            "which Service {holder} has: give both the same annotation metallb.io/allow-shared-ip, or ask for another address"
+            "which Service {holder} has: give both the same annotation metallb.io/allow-shared-ip, or request another IP"
         ),
     }
 }
@@ -493,7 +498,7 @@ pub(super) fn keeps(
         Some((ip, owner)) => format!(", but {ip} belongs to {owner} and is not announced"),
         None if from.is_some_and(|pool| pools.get(pool).is_some()) => String::new(),
         None if old.iter().any(|ip| pools.containing(*ip).is_none()) => {
-            ", but a node that starts from now on does not announce it, because it is in no pool"
+            ", but a newly started node does not announce the IP, because it is in no pool"
                 .to_owned()
         }
         None => String::new(),

@@ -67,7 +67,7 @@ impl KubeWriter {
                 return Vec::new();
             }
             if !std::mem::replace(&mut is_said, true) {
-                warn!("no address is given until the pools can be listed: {refused}");
+                warn!("no IPs are assigned until the pools can be listed: {refused}");
             }
             sleep(LIST_RETRY_DELAY).await;
         };

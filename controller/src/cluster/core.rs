@@ -119,13 +119,13 @@ impl Core {
                 remove_forged(&mut adopted.assignments, |ip| self.state.is_forged(ip))
             {
                 warn!(
-                    "Service {service} loses {address}: its status shows it, but no controller has given it and no pool has it"
+                    "Service {service} loses {address}: the IP is in its status, but is in no pool and was not assigned by a controller"
                 );
             }
             info!(
                 services = self.state.services().len(),
                 adopted = adopted.assignments.len(),
-                "starting from what the Services show"
+                "adopting the IPs in the Services' statuses"
             );
             for duplicate in &adopted.duplicates {
                 let loser = self.state.services().get(&duplicate.loser);
@@ -412,7 +412,7 @@ impl Core {
         let write = self.queue.done(key, result, now, chance)?;
         let pool = write.pool.as_deref().unwrap_or_default();
         if write.addresses.is_empty() {
-            info!(event = "clearAssignment", service = %key, "addresses taken away");
+            info!(event = "clearAssignment", service = %key, "load-balancer IPs released");
         } else if write.addresses != write.before {
             info!(event = "ipAllocated", service = %key, addresses = ?write.addresses, pool, "addresses assigned");
         }

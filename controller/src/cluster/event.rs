@@ -108,7 +108,7 @@ impl Event {
     /// The event for a Service that loses a duplicate VIP to `holder`.
     pub(super) fn doubled(service: &Service, address: IpAddr, holder: &str) -> Self {
         let note = format!(
-            "it loses {address}, because {holder} has that address too. To share it, give both the same annotation metallb.io/allow-shared-ip"
+            "the Service loses {address}, because {holder} has the same IP. To share the IP, give both the same annotation metallb.io/allow-shared-ip"
         );
         Self::new(&service.key, &service.uid, EventKind::Doubled, &note)
     }

@@ -50,11 +50,9 @@ pub async fn maintain(client: &Client, namespace: &str, name: &str, problems: Pr
                 if !last.as_ref().is_some_and(|last| last.is_like(&failure)) {
                     let follows = match &keeper.key {
                         None => {
-                            "the controller tries again, and nodes without the Secret wait for it"
+                            "the controller will retry, and nodes without the Secret wait for it"
                         }
-                        Some(_) => {
-                            "the controller tries again; nodes that are running already have the key"
-                        }
+                        Some(_) => "the controller will retry; running nodes already have the key",
                     };
                     warn!("Secret {namespace}/{name}: {failure}; {follows}");
                 }
@@ -90,7 +88,7 @@ impl Keeper<'_> {
                 let now = now.map(|bytes| bytes.0).unwrap_or_default();
                 if self.key.as_ref().is_some_and(|known| *known != now) {
                     info!(
-                        "the key in Secret {namespace}/{name} has changed: the nodes exchange it within a few minutes, without a restart"
+                        "the key in Secret {namespace}/{name} has changed: the nodes switch to the new key within a few minutes, without a restart"
                     );
                 }
                 self.key = Some(now);
@@ -112,7 +110,7 @@ impl Keeper<'_> {
             Ok(_) if self.key.is_some() => {
                 warn!("Secret {namespace}/{name} was deleted; creating it again with the same key");
             }
-            Ok(_) => info!("Secret {namespace}/{name} created: the key that the nodes share"),
+            Ok(_) => info!("Secret {namespace}/{name} created: it holds the nodes' shared key"),
             Err(error) => match refusal(&error, &may("create")) {
                 // Another client created the Secret first. The next check reads it.
                 Refusal::AlreadyExists => return Ok(()),

@@ -232,7 +232,7 @@ impl<L: Leases> Candidate<L> {
             match self.attempt(None).await {
                 Ok(Attempt::Held(until)) => {
                     self.known.store(true, Ordering::Relaxed);
-                    info!("this controller is in charge of the addresses");
+                    info!("this controller is the leader and assigns load-balancer IPs");
                     return Term::until(until);
                 }
                 Ok(Attempt::Taken(other, until)) => {
@@ -242,7 +242,7 @@ impl<L: Leases> Candidate<L> {
                     if holder.as_ref() != Some(&other) {
                         info!(
                             holder = other,
-                            "another controller is in charge; this one takes over if that one stops"
+                            "another controller is the leader; this controller is on standby"
                         );
                         holder = Some(other);
                     }
@@ -253,7 +253,7 @@ impl<L: Leases> Candidate<L> {
                     next = Instant::now() + RENEW_INTERVAL;
                     if !std::mem::replace(&mut failing, true) {
                         warn!(
-                            "cannot use the Lease that decides which controller writes: {refusal}. This controller writes nothing until it holds the Lease"
+                            "cannot use the leader election Lease: {refusal}. This controller writes nothing until it holds the Lease"
                         );
                     }
                 }
@@ -284,7 +284,7 @@ impl<L: Leases> Candidate<L> {
                 _ => {}
             }
         }
-        warn!("this controller is no longer in charge of the addresses, and stops writing");
+        warn!("this controller is no longer the leader, and stops writing");
     }
 
     /// Gives the Lease up, so that another controller takes it at once.
@@ -318,7 +318,7 @@ impl<L: Leases> Candidate<L> {
             Err(_) => "the API server does not answer".to_owned(),
         };
         let lasts = self.timing.lasts();
-        warn!("the Lease was not given up ({why}); another controller takes it in {lasts:?}");
+        warn!("the Lease was not released ({why}); another controller can acquire it in {lasts:?}");
     }
 
     /// Tries to take the Lease, or to renew it while leading. A renewal is one request, unless the previous one failed.

@@ -146,8 +146,7 @@ pub async fn poll(
                 problems.set_refused("Lease", [&refusal]);
                 if !std::mem::replace(&mut failed, true) {
                     warn!(
-                        "the Leases of the nodes could not be listed: {refusal}; a Service may get an address that belongs to a host on the \
-                         network"
+                        "cannot list the nodes' Leases: {refusal}; a Service may be assigned an IP that a LAN host uses"
                     );
                 }
                 backoff.next(random::number())

@@ -89,23 +89,23 @@ impl Meter {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "ferrolb_controller_leads",
-            "Whether this controller holds the Lease and writes",
+            "Whether this controller holds the leader election Lease",
             self.leads.clone(),
         );
         registry.register(
             "ferrolb_controller_pending_services",
-            "Services that do not show yet what the controller decided",
+            "Services with a pending status update",
             self.pending.clone(),
         );
         registry.register(
             "ferrolb_controller_unused_objects",
-            "Objects of MetalLB's kinds that have no effect: they are in the wrong namespace",
+            "MetalLB objects that have no effect because they are in the wrong namespace",
             self.unused.clone(),
         );
         let metallb = registry.sub_registry_with_prefix("metallb");
         metallb.register(
             "k8s_client_updates",
-            "Changes of objects that were processed",
+            "Object changes processed",
             self.updates.clone(),
         );
         metallb.register(
@@ -126,12 +126,12 @@ impl Collector for ConfigurationCollector {
         for (name, help, value) in [
             (
                 "k8s_client_config_loaded_bool",
-                "Whether any pool is in force",
+                "Whether any pool is active",
                 configuration.loaded,
             ),
             (
                 "k8s_client_config_stale_bool",
-                "Whether a pool is not in force as it is written, because of a mistake in it",
+                "Whether an error in a pool prevents its current spec from being applied",
                 configuration.stale,
             ),
         ] {
@@ -144,7 +144,7 @@ impl Collector for ConfigurationCollector {
             ("allocator_addresses_total", "Addresses in a pool", total),
             (
                 "allocator_addresses_in_use_total",
-                "Addresses of a pool that Services have",
+                "Addresses in a pool that are assigned to Services",
                 |count| count.in_use,
             ),
         ] {

@@ -103,7 +103,7 @@ impl Queue {
                 };
                 entry.undone = Some((times, now));
                 if times == UNDONE_WARNING_THRESHOLD {
-                    warn!(service = %key, "another program keeps changing its load-balancer status: run only one controller for each load balancer class");
+                    warn!(service = %key, "another controller keeps changing the Service's load-balancer status: run only one controller for each load balancer class");
                 }
                 now + RETRY_BACKOFF.after(times, 0)
             }
@@ -233,7 +233,7 @@ impl Queue {
     /// Logs a new status write error once, no matter how many Services it affects or how often it occurs.
     fn fault(&mut self, key: &ObjectKey, refusal: &Refusal, failures: u32) {
         if refusal.is_stale() && failures < MAX_UNREPORTED_CONFLICTS {
-            debug!(service = %key, "it changed in the meantime: {refusal}");
+            debug!(service = %key, "the Service changed during the status write: {refusal}");
             return;
         }
         for (other, keys) in &mut self.faults {
@@ -245,7 +245,7 @@ impl Queue {
         if let Some((_, keys)) = known {
             keys.insert(key.clone());
         } else {
-            warn!(service = %key, "status not written: {refusal}; the controller tries again until it is");
+            warn!(service = %key, "status not written: {refusal}; the controller will keep retrying");
             self.faults
                 .push((refusal.clone(), BTreeSet::from([key.clone()])));
         }

@@ -68,7 +68,7 @@ pub(super) async fn pool_statuses<W: Writer>(
                 Err(refusal) => {
                     if !refused.as_ref().is_some_and(|known| refusal.is_like(known)) {
                         warn!(
-                            "IPAddressPool {pool}: its status does not show how full it is: {refusal}"
+                            "IPAddressPool {pool}: cannot write the pool's usage to its status: {refusal}"
                         );
                         refused = Some(refusal);
                     }

@@ -98,7 +98,7 @@ pub fn encode_report(problems: &[Problem]) -> Option<String> {
     }
     if let more @ 1.. = problems.len() - items.len() {
         let text = format!(
-            "{more} more problems do not fit into its Lease: see its log, or run `ferrolb status` on a node"
+            "{more} more problems do not fit into the Lease: see the controller's log, or run `ferrolb status` on a node"
         );
         items.push((&Problem::new(Subject::Input, Cause::reported(kinds::TOO_MANY, text))).into());
     }

@@ -169,7 +169,7 @@ pub async fn run_controller<S: Source, W: Writer>(
                 && let Err(refusal) = writer.pool(&pool, &status).await
             {
                 warn!(
-                    "IPAddressPool {pool}: its status may lack recently used addresses: {refusal}"
+                    "IPAddressPool {pool}: its status may be missing recently used IPs: {refusal}"
                 );
             }
         }
@@ -193,7 +193,7 @@ pub async fn run_controller<S: Source, W: Writer>(
 fn send(to: &mpsc::Sender<Event>, events: impl IntoIterator<Item = Event>) {
     for event in events {
         if to.try_send(event).is_err() {
-            warn!("too many events wait for the API server: one is dropped");
+            warn!("too many events are queued for the API server: dropping one");
         }
     }
 }

@@ -50,7 +50,7 @@ pub async fn problems(client: &Client, namespace: &str) -> Vec<Problem> {
                 problems.extend(keys.filter_map(|key| misplaced(kind, key, namespace)));
             }
             Err(error) => {
-                tracing::debug!("objects of kind {kind} in other namespaces are not known: {error}")
+                tracing::debug!("cannot list {kind} objects in other namespaces: {error}")
             }
         }
     }
@@ -65,7 +65,7 @@ fn all(client: &Client, version: &str, kind: &str) -> Api<DynamicObject> {
 
 /// The problem for an object outside `namespace`, or `None` for one inside.
 fn misplaced(kind: Kind, key: ObjectKey, namespace: &str) -> Option<Problem> {
-    let text = format!("only namespace {namespace} counts: create it there");
+    let text = format!("only namespace {namespace} is watched: create the object there");
     let elsewhere = key.namespace() != namespace;
     let problem = Problem::new(Subject::object_of(kind, key), Cause::Invalid { text });
     let problem = problem.field("metadata.namespace");
@@ -85,7 +85,7 @@ mod tests {
         };
         assert_eq!(of("metallb-system"), None);
         let said = of("default").unwrap();
-        let expected = "IPAddressPool default/lan: metadata.namespace: only namespace metallb-system counts: create it there";
+        let expected = "IPAddressPool default/lan: metadata.namespace: only namespace metallb-system is watched: create the object there";
         assert!(said.starts_with(expected), "{said}");
     }
 }

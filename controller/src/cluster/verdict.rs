@@ -56,12 +56,14 @@ impl Verdict {
         };
         let mut shown: Vec<String> = first.map(|w| clip(&text(w)).to_owned()).collect();
         if let more @ 1.. = warnings.count() {
-            shown.push(format!("There are {more} more; `ferrolb status` has all."));
+            shown.push(format!(
+                "There are {more} more; `ferrolb status` lists them all."
+            ));
         }
         let mut summary = String::new();
         for line in mistakes.map(ToString::to_string) {
             if summary.len() + line.len() > MAX_SUMMARY_BYTES {
-                summary.push_str("There are more; the log of the controller has all.\n");
+                summary.push_str("There are more; the controller's log lists them all.\n");
                 break;
             }
             summary += &line;

@@ -78,7 +78,7 @@ pub fn unknown_namespace(
     let unknown =
         !allocation.namespace_selectors.is_empty() && !namespaces.0.contains_key(namespace);
     unknown.then(|| {
-        format!("it selects namespaces by label, and there is no Namespace {namespace}: add it with its labels")
+        format!("the pool selects namespaces by label, and there is no Namespace {namespace}: add it with its labels")
     })
 }
 

@@ -291,7 +291,7 @@ impl Pools {
         let name = key.name();
         if let Some(other) = self.by_name.get(name) {
             return Err(format!(
-                "pool {name} is defined in {} {} already: give one of them another name",
+                "pool {name} is already defined in {} {}: rename one of them",
                 other.object.0, other.object.1
             ));
         }
@@ -317,7 +317,7 @@ impl Pools {
             if let Some((other, owner)) = taken.first() {
                 lacks.get_or_insert_with(|| {
                     format!(
-                        "range {range} of pool {name} overlaps {other} of pool {owner}, which keeps the common addresses: take them out of one"
+                        "range {range} of pool {name} overlaps {other} of pool {owner}, which keeps the overlapping IPs: remove them from one pool"
                     )
                 });
             }

@@ -58,7 +58,7 @@ fn of_two_overlapping_pools_one_lacks_the_common_addresses_and_says_so() {
     };
     assert!(problem.is_about(Kind::IpAddressPool, &ObjectKey::new("metallb-system", "a")));
     assert_eq!(problem.field, "spec.addresses");
-    let text = "range 10.0.0.0-10.0.0.255 of pool a overlaps 10.0.0.200-10.0.1.9 of pool b, which keeps the common addresses: take them out of one";
+    let text = "range 10.0.0.0-10.0.0.255 of pool a overlaps 10.0.0.200-10.0.1.9 of pool b, which keeps the overlapping IPs: remove them from one pool";
     assert_eq!(problem.message(), text);
     s.apply(&drop_pool("b"));
     assert_eq!(in_force(&s), ["a 10.0.0.0-10.0.0.255"]);

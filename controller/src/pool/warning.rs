@@ -47,8 +47,8 @@ pub(crate) fn unadvertised<'a>(
     };
     let left = of_their_own.filter(move |definition| !selected(definition));
     left.map(|definition| {
-        let text = "no L2Advertisement selects this pool, and no BGPAdvertisement, so no node announces its addresses: add one, or name the pool in spec.ipAddressPools \
-                    of an existing one";
+        let text = "no L2Advertisement selects this pool, and no BGPAdvertisement, so no node announces its IPs: add an advertisement, or list \
+         the pool in spec.ipAddressPools of an existing one";
         let (kind, key) = definition.object.clone();
         Problem::new(Subject::object_of(kind, key), Cause::Pool { text: text.into() })
     })
@@ -59,8 +59,8 @@ pub(crate) fn without_namespaces(pools: &Pools) -> impl Iterator<Item = Problem>
     pools.in_force().filter_map(|definition| {
         let selectors = &definition.pool.allocation.as_ref()?.namespace_selectors;
         let i = selectors.iter().position(|selector| !by_name(selector))?;
-        let text = "matches nothing, because no Namespace object says which labels a namespace has: add the Namespaces with their labels, or list their names in \
-             spec.serviceAllocation.namespaces";
+        let text = "matches nothing, because no Namespace object defines namespace labels: add the Namespaces with their labels, or list their \
+         names in spec.serviceAllocation.namespaces";
         let field = format!("spec.serviceAllocation.namespaceSelectors[{i}]");
         Some(about(definition, field, Cause::Pool { text: text.to_owned() }))
     })
@@ -78,8 +78,8 @@ pub(crate) fn without_nodes(advertisement: &L2Advertisement) -> Option<Problem> 
         (None, None) => return None,
     };
     let text = format!(
-        "asks for labels that no node has, because no Node object says which ones they have: add the Nodes with their labels, or select nodes by \
-         {HOSTNAME}"
+        "selects labels that no node has, because no Node object defines node labels: add the Nodes with their labels, or select nodes \
+         by {HOSTNAME}"
     );
     let subject = Subject::object_of(Kind::L2Advertisement, advertisement.key.clone());
     Some(Problem::new(subject, Cause::Invalid { text }).field(field))

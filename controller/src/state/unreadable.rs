@@ -46,7 +46,7 @@ impl UnreadablePool {
             // The other definition of the duplicate pool is active.
             (.., Cause::Duplicate { .. }) => return None,
             (Consequence::Kept | Consequence::Rest, ..) => {
-                format!("{subject} is not in force as it is written{field}: correct it")
+                format!("{subject} is not applied as written{field}: correct it")
             }
             (Consequence::Nothing, None, _) => {
                 earlier = false;
@@ -56,7 +56,7 @@ impl UnreadablePool {
             (Consequence::Nothing, Some(Kind::LegacyConfig), Cause::Invalid { text }) => {
                 format!("{subject} {text}")
             }
-            _ => format!("{subject} is not in force{field}: correct it"),
+            _ => format!("{subject} is not active{field}: correct it"),
         };
         Some((name.to_owned(), Self { text, earlier }))
     }
@@ -152,5 +152,5 @@ impl Unreadable {
 }
 
 fn unreadable_in((pool, config): (&String, &ObjectKey)) -> String {
-    format!("pool {pool} of ConfigMap {config} is not in force: correct it")
+    format!("pool {pool} of ConfigMap {config} is not active: correct it")
 }

@@ -124,7 +124,7 @@ impl Announcements {
     /// The announcement rounds that are due. Also logs the multicast groups that could not be joined.
     pub(super) fn due(&mut self, now: Duration) -> Vec<(Binding, Round)> {
         for (error, all) in self.unjoined.due(now) {
-            tracing::warn!(addresses = %Abridged(&all), "neighbours may not find these addresses, because their multicast groups could not be joined: {error}");
+            tracing::warn!(addresses = %Abridged(&all), "cannot join the multicast groups of these VIPs, so neighbour discovery may fail: {error}");
         }
         self.schedule.due(now)
     }

@@ -13,7 +13,9 @@ pub async fn remove_leftovers() -> io::Result<()> {
     let handle = linger::connect()?;
     for (address, interface) in links.leftovers() {
         let done = linger::remove(&handle, (address, interface)).await;
-        done.map_err(|e| io::Error::other(format!("{address} stays on its interface: {e}")))?;
+        done.map_err(|e| {
+            io::Error::other(format!("cannot remove {address} from its interface: {e}"))
+        })?;
     }
     Ok(())
 }

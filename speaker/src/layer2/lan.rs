@@ -211,12 +211,12 @@ impl Lan {
         let limit = self.arp_limit.filter(|_| outgoing.address().is_ipv4());
         let cause = match (&turn.outcome, limit) {
             (Outcome::Failed(error), _) => format!(
-                "the kernel does not take them: {error}. Look for a full queue or a filter on the interface, with `tc -s qdisc` and \
-                 `nft list ruleset`"
+                "the kernel rejects the frames: {error}. Look for a full queue or a filter on the interface, with `tc -s qdisc` and `nft list \
+                 ruleset`"
             ),
             (Outcome::Sent | Outcome::Expired, Some(limit)) => {
                 format!(
-                    "--arp-rate-limit allows {limit} in a second. Raise it if the switch allows more"
+                    "--arp-rate-limit allows {limit} frames per second. Raise the limit if the switch allows more"
                 )
             }
             _ => return,
@@ -224,7 +224,7 @@ impl Lan {
         if let Some(link) = self.links.get(interface)
             && self.warned.allows(interface, clock::now())
         {
-            tracing::warn!(interface = %link.name, "answers, announcements or probes wait for seconds, because {cause}");
+            tracing::warn!(interface = %link.name, "ARP or NDP replies, announcements or probes are delayed by seconds, because {cause}");
         }
     }
 }

@@ -65,8 +65,8 @@ pub async fn keep_on_loopback(
     let handle = connect()?;
     let failed = |error| {
         io::Error::other(format!(
-            "{address} cannot be put on the loopback interface ({error}): run as root or with CAP_NET_ADMIN, and leave IPv6 enabled for \
-             an IPv6 address"
+            "cannot add {address} to the loopback interface ({error}): run as root or with CAP_NET_ADMIN, and leave IPv6 enabled for an \
+             IPv6 address"
         ))
     };
     // Test for CAP_NET_ADMIN on an interface that does not exist, so that a missing capability shows now and not at failover.
@@ -128,6 +128,6 @@ async fn reset_clients(
 
 fn warn_if_failed(aborted: io::Result<()>) {
     if let Err(error) = aborted {
-        tracing::warn!(%error, "cannot end the connections to the former holder, so watches notice the move late: does the kernel have CONFIG_INET_DIAG_DESTROY?");
+        tracing::warn!(%error, "cannot reset connections to the VIP's previous owner, so watches detect the failover late: check that the kernel has CONFIG_INET_DIAG_DESTROY");
     }
 }

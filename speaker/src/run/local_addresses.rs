@@ -149,8 +149,8 @@ impl LocalAddresses {
             tracing::warn!(
                 interface,
                 addresses = %Abridged(&addresses),
-                "this interface has addresses of Services, so the kernel of this node answers for them. If they belong to the node, take them \
-                 out of the pool. If another load balancer left them there, remove them with `ip address del`"
+                "VIPs are assigned to this interface, so this node's kernel answers for them. If they belong to the node, remove them from the \
+                 pool. If another load balancer left them there, remove them with `ip address del`"
             );
         }
         self.logged = all.clone().map(|(address, _)| *address).collect();

@@ -46,7 +46,7 @@ impl Maintenance {
             return None;
         }
         let what = if draining {
-            "this node is being drained: others take over its addresses if they can"
+            "this node is being drained: other nodes take over its VIPs if they can"
         } else {
             "this node is no longer being drained"
         };
@@ -63,9 +63,9 @@ impl Maintenance {
             return None;
         }
         let what = if asked {
-            "asked to spread the addresses evenly over the nodes"
+            "VIP rebalancing requested"
         } else {
-            "no longer asked to spread the addresses evenly"
+            "VIP rebalancing is no longer requested"
         };
         tracing::info!("{what}");
         Some(Event::Balance(asked))

@@ -34,7 +34,7 @@ const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// The kernel's interfaces can't be read.
-    #[error("the speaker cannot follow the network interfaces: {0}")]
+    #[error("the speaker cannot watch the network interfaces: {0}")]
     Links(io::Error),
     /// Random numbers or the clock are not available.
     #[error("the speaker cannot start: {0}")]

@@ -36,7 +36,7 @@ pub async fn read(
     // Older versions of MetalLB have no ConfigurationState CRD.
     if !refused.is_stale() {
         warn!(
-            "ConfigurationState {NAME} could not be read, so addresses outside the pools that Services show now are believed: {refused}"
+            "ConfigurationState {NAME} could not be read, so IPs outside the pools in current Service statuses are trusted: {refused}"
         );
     }
     None

@@ -56,9 +56,9 @@ impl LeaseTiming {
             }
         }
         let remedy = if self.lasts() > lasts {
-            "the next request gets more time"
+            "the next request gets a longer timeout"
         } else {
-            "if it is that slow, raise --lease-duration"
+            "if the API server is this slow, raise --lease-duration"
         };
         answer.map_err(|_| Refusal::Unanswered {
             why: format!("no answer within {:?}; {remedy}", request_limit(lasts)),

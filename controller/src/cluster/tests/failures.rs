@@ -148,7 +148,7 @@ async fn a_request_that_flaps_makes_few_events() {
     let reported = harness.reported();
     assert!((10..=12).contains(&reported.len()), "{}", reported.len());
     assert!(reported[0].starts_with(
-        "a/1 AllocationFailed: OutsidePools: spec.loadBalancerIP: it asks for 192.0.2.0"
+        "a/1 AllocationFailed: OutsidePools: spec.loadBalancerIP: the Service requests 192.0.2.0"
     ));
 }
 

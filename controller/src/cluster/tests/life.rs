@@ -181,7 +181,7 @@ async fn what_a_deleted_service_had_goes_to_who_waits_for_it() {
     assert_eq!(
         reported,
         [
-            "a/4 AllocationFailed: PoolExhausted: no address is left for it in default: extend a pool"
+            "a/4 AllocationFailed: PoolExhausted: no IP is left for the Service in default: extend a pool"
         ]
     );
     harness.writes();

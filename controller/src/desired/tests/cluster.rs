@@ -177,10 +177,9 @@ fn the_families_that_a_service_names_are_given_in_that_order() {
         (cluster(&d, "a/s"), why(&d, "a/s")),
         (String::new(), Reason::NoClusterIp)
     );
-    assert!(
-        said(&d, "a/s")
-            .contains("spec.ipFamilies: it asks for IPv6, but --service-cidr has no IPv6 range")
-    );
+    assert!(said(&d, "a/s").contains(
+        "spec.ipFamilies: the Service requests IPv6, but --service-cidr has no IPv6 range"
+    ));
 }
 
 #[test]
@@ -228,7 +227,7 @@ fn an_address_outside_of_the_ranges_is_given_only_if_it_is_private() {
     let d = first(&s);
     let got = ["a/other", "a/public"].map(|n| cluster(&d, n));
     assert_eq!(got, ["10.43.0.9", ""]);
-    assert!(said(&d, "a/public").contains("which is a public address"));
+    assert!(said(&d, "a/public").contains("which is a public IP"));
 }
 
 #[test]
@@ -308,7 +307,7 @@ fn an_address_outside_of_the_ranges_is_not_taken_from_the_subnet_of_a_node() {
     s.set_found(ip("172.17.0.0"), Some(lan));
     let d = first(&s);
     assert_eq!(cluster(&d, "a/named"), "");
-    assert!(said(&d, "a/named").contains("in the subnet 172.17.0.0/16 of a node"));
+    assert!(said(&d, "a/named").contains("in the node subnet 172.17.0.0/16"));
 }
 
 #[test]

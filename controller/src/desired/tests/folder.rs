@@ -115,6 +115,6 @@ fn a_pool_that_is_there_twice_is_in_force() {
         first: "a.yaml:1".to_owned(),
     };
     s.set_unreadable(&[Problem::new(subject, cause)]);
-    assert!(said(&first(&s), "a/1").ends_with("or ask for another address"));
+    assert!(said(&first(&s), "a/1").ends_with("or request another IP"));
     assert!(!s.is_stale());
 }

@@ -118,7 +118,7 @@ fn a_service_leaves_an_address_that_a_node_gets() {
     assert_eq!(why(&d, "a/2"), Reason::AddressOwned);
     assert!(
         said(&d, "a/2").ends_with(
-            "10.0.0.2, which belongs to Node m: ask for another address; until then it keeps 10.0.0.2, which is not announced"
+            "10.0.0.2, which belongs to Node m: request another IP; until then it keeps 10.0.0.2, which is not announced"
         ),
         "{}",
         said(&d, "a/2")
@@ -355,7 +355,7 @@ fn a_pool_that_is_full_of_addresses_of_others_says_whose_they_are() {
         allocator.decide(&s, &s.clone().take_dirty());
         let d = allocator.desired(&s);
         let belongs = format!("10.0.0.1 belongs to {named}");
-        let text = format!("no address is left for it in p ({belongs}): extend a pool");
+        let text = format!("no IP is left for the Service in p ({belongs}): extend a pool");
         assert_eq!(said(&d, "a/1"), format!("Service a/1: {text}"));
         assert!(problem_of_pool(&d).contains(&belongs), "{d:?}");
         let usage = allocator.usage(&s)["p"].v4;
@@ -400,7 +400,7 @@ fn a_service_that_asks_for_an_address_of_somebody_else_hears_whose_it_is_even_ou
         (
             "a/1",
             Reason::AddressOwned,
-            "belongs to Node n1: ask for another address",
+            "belongs to Node n1: request another IP",
         ),
         (
             "a/2",

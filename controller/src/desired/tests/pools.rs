@@ -29,13 +29,16 @@ fn a_pool_that_is_broken_is_not_called_absent() {
     says(&state("", asks()), none, none);
     let mut s = state("", asks());
     s.set_unreadable(&[unreadable("lan", Consequence::Kept)]);
-    let broken = "IPAddressPool metallb-system/lan is not in force as it is written (spec.addresses[0]): correct it";
+    let broken = "IPAddressPool metallb-system/lan is not applied as written (spec.addresses[0]): correct it";
     says(&s, broken, broken);
     s.apply(&put_pool(pool("other", "10.0.0.1-10.0.0.1")));
     assert_eq!(why(&first(&s), "a/any"), Reason::Allocated);
-    assert!(said(&first(&s), "a/asks").contains(&format!("it asks for pool lan, but {broken}")));
+    assert!(
+        said(&first(&s), "a/asks")
+            .contains(&format!("the Service requests pool lan, but {broken}"))
+    );
     let config = LegacyConfig::new(key("metallb-system/config"), Vec::new(), vec!["lan".into()]);
-    let broken = "pool lan of ConfigMap metallb-system/config is not in force: correct it";
+    let broken = "pool lan of ConfigMap metallb-system/config is not active: correct it";
     let mut s = state("", asks());
     s.apply(&Change::Upsert(Object::LegacyConfig(config.into())));
     says(&s, broken, broken);
@@ -55,11 +58,11 @@ fn who_finds_no_address_is_told_of_a_pool_that_is_not_in_force() {
     let services = ["a/1", "a/2"].map(|name| put(service(name)));
     let asks = put(service("a/asks").asks("10.0.0.212"));
     let mut s = state("", [full].into_iter().chain(services).chain([asks]));
-    let absent = "which is in no pool: add it to one, or ask for another address";
-    let full = "no address is left for it in full: extend a pool";
+    let absent = "which is in no pool: add it to one, or request another IP";
+    let full = "no IP is left for the Service in full: extend a pool";
     for broken in [
         "",
-        ". IPAddressPool metallb-system/more is not in force (spec.addresses[0]): correct it",
+        ". IPAddressPool metallb-system/more is not active (spec.addresses[0]): correct it",
     ] {
         let d = first(&s);
         for (service, text) in [("a/2", full), ("a/asks", absent)] {
@@ -89,7 +92,7 @@ fn who_keeps_an_address_outside_all_pools_is_told_what_a_restart_means() {
     assert!(said(&d, "a/2").ends_with("until then it keeps 10.0.0.2"));
     let gone = Change::Remove(Kind::IpAddressPool, pool("p", "10.0.0.9/32").key);
     let d = then(&mut s, &d, &[gone]);
-    let text = "until then it keeps 10.0.0.2, but a node that starts from now on does not announce it, because it is in no pool";
+    let text = "until then it keeps 10.0.0.2, but a newly started node does not announce the IP, because it is in no pool";
     assert!(said(&d, "a/2").ends_with(text), "{}", said(&d, "a/2"));
     assert_eq!(said(&d, "a/2").matches("does not announce").count(), 1);
 }
@@ -127,7 +130,7 @@ fn a_pool_that_is_written_elsewhere_or_otherwise_is_not_called_absent() {
                 "is no kind",
             )
             .so(Consequence::Kept),
-            "IPAddresspool metallb-system/lan is not in force as it is written (kind): correct it",
+            "IPAddresspool metallb-system/lan is not applied as written (kind): correct it",
         ),
         (
             problem(
@@ -175,7 +178,7 @@ fn where_a_cluster_lacks_the_pool_that_a_service_asks_for_the_message_names_the_
     });
     s.apply_all([&small(), &put(service("a/1").pool("other"))]);
     let said = said(&first(&s), "a/1");
-    let expected = "it asks for pool other, but there is none in namespace lb: request an existing pool, or create this one there";
+    let expected = "the Service requests pool other, which does not exist in namespace lb: request an existing pool, or create this one there";
     assert!(said.ends_with(expected), "{said}");
 }
 
@@ -407,8 +410,9 @@ fn a_load_balancer_gets_the_family_that_it_names_and_a_pool_without_it_says_so()
     ));
     assert_eq!(why(&d, "a/s"), Reason::PoolExhausted);
     assert!(
-        said(&d, "a/s")
-            .contains("spec.ipFamilies: it needs an IPv4 address, and no range of p is IPv4"),
+        said(&d, "a/s").contains(
+            "spec.ipFamilies: the Service needs an IPv4 address, and no range of p is IPv4"
+        ),
         "{}",
         said(&d, "a/s")
     );
@@ -485,7 +489,7 @@ fn a_pool_that_selects_labels_is_warned_about_while_no_namespace_is_known() {
     let name = "kubernetes.io/metadata.name";
     let by_name = selecting("name", "10.0.2.1-10.0.2.9", name, Operator::In, "shop");
     let mut s = state("", [team(), by_name]);
-    let warning = "IPAddressPool metallb-system/team: spec.serviceAllocation.namespaceSelectors[0]: matches nothing, because no Namespace object says which labels a namespace has: add the Namespaces with their labels, or list their names in spec.serviceAllocation.namespaces";
+    let warning = "IPAddressPool metallb-system/team: spec.serviceAllocation.namespaceSelectors[0]: matches nothing, because no Namespace object defines namespace labels: add the Namespaces with their labels, or list their names in spec.serviceAllocation.namespaces";
     assert_eq!(says(&s), [warning]);
     s.apply(&put_namespace("shop", "team=shop"));
     assert_eq!(says(&s), Vec::<String>::new());

@@ -38,7 +38,7 @@ fn each_request_that_cannot_be_met_says_why_and_names_the_field() {
                 .port(Protocol::Udp, 53),
             Reason::AddressInUse,
             spec,
-            "which another load balancer gave to Service a/3: ask for another address",
+            "which another load balancer assigned to Service a/3: request another IP",
         ),
         (
             service("a/s").asks("10.0.0.2").shares("k"),
@@ -62,7 +62,7 @@ fn each_request_that_cannot_be_met_says_why_and_names_the_field() {
             service("a/s").annotated("10.0.0.3,10.0.0.4"),
             Reason::InvalidRequest,
             note,
-            "one address per family",
+            "one IP per family",
         ),
         (
             service("a/s").asks("10.0.0.3").annotated("10.0.0.3"),
@@ -278,7 +278,7 @@ fn a_requested_address_in_a_pool_that_is_not_in_force_is_not_called_absent() {
     assert_eq!(why(&d, "a/s"), Reason::OutsidePools);
     let text = said(&d, "a/s");
     assert!(
-        text.contains("in pool b, but that pool is not in force"),
+        text.contains("in pool b, but that pool is not active"),
         "{text}"
     );
 }

@@ -67,7 +67,7 @@ fn a_reservation_moves_its_service_and_takes_nothing_from_another() {
         (has(&d, "a/1"), has(&d, "a/web")),
         ("10.0.0.1".into(), "10.0.0.2".into())
     );
-    let text = "a pool reserves for it 10.0.0.1, which Service a/1 has";
+    let text = "the Service's reserved IP is 10.0.0.1, which Service a/1 has";
     assert!(said(&d, "a/web").contains(text), "{}", said(&d, "a/web"));
     let d = then(&mut s, &d, &[drop_service("a/1")]);
     assert_eq!(has(&d, "a/web"), "10.0.0.1");
@@ -113,7 +113,7 @@ fn a_namespace_gets_no_more_addresses_than_its_quota_and_loses_none() {
         (why(&d, "a/3"), has(&d, "b/1")),
         (Reason::QuotaReached, "10.0.0.3".into())
     );
-    let text = "namespace a has the one address that pool p grants it";
+    let text = "namespace a has reached its quota of 1 IP in pool p";
     assert!(said(&d, "a/3").contains(text), "{}", said(&d, "a/3"));
     let d = then(&mut s, &d, &[drop_service("a/1")]);
     assert_eq!(why(&d, "a/3"), Reason::QuotaReached);

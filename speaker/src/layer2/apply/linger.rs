@@ -68,13 +68,13 @@ pub(crate) async fn remove_all(bindings: Vec<Binding>) {
     });
     let done = done.await;
     if !gone.is_empty() {
-        tracing::info!(addresses = %Abridged(&gone), "removed from their interfaces, because other nodes announce them");
+        tracing::info!(addresses = %Abridged(&gone), "removed VIPs from local interfaces, because other nodes announce them");
     }
     for (error, all) in refused {
-        tracing::warn!(addresses = %Abridged(&all), "cannot remove addresses that other nodes announce: {error}");
+        tracing::warn!(addresses = %Abridged(&all), "cannot remove VIPs that other nodes announce: {error}");
     }
     if let Err(error) = done {
-        tracing::warn!("cannot remove addresses that other nodes announce: {error}");
+        tracing::warn!("cannot remove VIPs that other nodes announce: {error}");
     }
 }
 
@@ -95,10 +95,10 @@ pub(crate) async fn leave_all(bindings: Vec<Binding>, hold: Duration) {
     });
     let done = done.await;
     for (error, all) in refused {
-        tracing::warn!(addresses = %Abridged(&all), "cannot leave addresses to the kernel while the agent is away: {error}");
+        tracing::warn!(addresses = %Abridged(&all), "cannot hand VIPs to the kernel while the agent is stopped: {error}");
     }
     if let Err(error) = done {
-        tracing::warn!("cannot leave addresses to the kernel while the agent is away: {error}");
+        tracing::warn!("cannot hand VIPs to the kernel while the agent is stopped: {error}");
     }
 }
 

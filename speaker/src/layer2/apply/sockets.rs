@@ -147,10 +147,7 @@ async fn listen(index: u32, socket: Arc<FrameSocket>, events: mpsc::Sender<Socke
                 let _ = events.try_send(event);
             }
             Err(e) => {
-                tracing::info!(
-                    interface = index,
-                    "a socket for ARP or neighbour discovery closed: {e}"
-                );
+                tracing::info!(interface = index, "an ARP or NDP socket closed: {e}");
                 let _ = events.send(SocketEvent::Closed(index)).await;
                 return;
             }

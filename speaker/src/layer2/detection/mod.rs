@@ -271,7 +271,7 @@ impl ConflictDetection {
             }
         }
         for (mac, all) in self.taken.due(now) {
-            tracing::warn!(addresses = %Abridged(&all), %mac, "a host on the network already has an address of a Service, so this node does not announce it");
+            tracing::warn!(addresses = %Abridged(&all), %mac, "a host on the network already uses a Service's VIP, so this node does not announce the VIP");
         }
         dirty.add(due.decided);
     }

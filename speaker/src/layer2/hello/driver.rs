@@ -273,7 +273,9 @@ impl Hellos {
                     ));
                 }
             }
-            Err(e) => tracing::debug!(member = %from, "its link states were not understood: {e}"),
+            Err(e) => {
+                tracing::debug!(member = %from, "cannot decode the member's link states: {e}")
+            }
         }
     }
 

@@ -67,10 +67,10 @@ impl Health {
             let what = match (before, member.status) {
                 (_, Status::Alive) => "is alive",
                 (Some(Status::Alive), Status::Held) => {
-                    "has stopped its agent and keeps its addresses for a few seconds"
+                    "has stopped its agent and keeps its VIPs for a few seconds"
                 }
                 (Some(Status::Alive | Status::Held), Status::Dead) => {
-                    "is dead; other nodes take over its addresses"
+                    "is dead; other nodes take over its VIPs"
                 }
                 _ => continue,
             };
@@ -87,7 +87,7 @@ impl Health {
         match self.slow(machine) {
             Some(problem) => tracing::warn!("{}: {problem}", problem.object()),
             None => tracing::info!(
-                "this node has been on time for a minute, so the others use their usual timers for it again"
+                "this node has not stalled for a minute, so the other members use their normal timeouts for it again"
             ),
         }
     }

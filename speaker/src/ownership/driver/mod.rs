@@ -276,7 +276,7 @@ impl Ownership {
         if rotation.is_over(now) {
             self.socket.end_rotation();
             self.rotation = None;
-            tracing::info!("all members have the new key; the previous one no longer counts");
+            tracing::info!("all members have the new key; the previous key is no longer accepted");
         }
     }
 

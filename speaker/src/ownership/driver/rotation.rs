@@ -24,7 +24,7 @@ pub(super) struct KeyRotation {
 impl KeyRotation {
     pub(super) fn begin(now: Duration) -> Self {
         tracing::info!(
-            "the key of the members has changed; the previous one counts until all have the new one"
+            "the shared key has changed; the previous key is accepted until every member has the new one"
         );
         Self {
             began: now,

@@ -12,13 +12,13 @@ const BALANCE: u8 = 0x40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The message is truncated.
-    #[error("the message is cut short")]
+    #[error("the message is truncated")]
     Short,
     /// The message has trailing bytes.
-    #[error("bytes follow the end of the message")]
+    #[error("the message has trailing bytes")]
     Long,
     /// The message kind is unknown to this release.
-    #[error("this kind of message is unknown")]
+    #[error("the message type is unknown")]
     Kind,
     /// The message has a tag or index that is unknown to this release.
     #[error("{0} is unknown")]

@@ -166,7 +166,7 @@ fn an_address_of_a_service_on_an_interface_of_this_node_is_reported() {
     }
     let said = carried(&mut node).unwrap();
     assert!(
-        said.starts_with("172.17.255.1: interface eth0 of this node has this address")
+        said.starts_with("172.17.255.1: this VIP is assigned to local interface eth0")
             && said.ends_with("`ip address del 172.17.255.1/32 dev eth0`"),
         "{said}"
     );
