@@ -13,7 +13,7 @@ pub(crate) fn raise() {
     let limits = getrlimit(Resource::RLIMIT_NOFILE);
     if let Err(error) = limits.and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard))
     {
-        warn!(%error, "the limit of open files stays as it is, so fewer health check ports can be opened");
+        warn!(%error, "cannot raise the open file limit, so fewer health check ports can be opened");
     }
 }
 

@@ -29,7 +29,7 @@ pub enum Error {
     },
     /// The state directory can't be used.
     #[error(
-        "the state folder {path} cannot be used: {source}; give --state a folder that this user can write to",
+        "the state directory {path} cannot be used: {source}; set --state to a directory that this user can write to",
         path = path.display()
     )]
     State {
@@ -39,7 +39,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// Another agent is already running with this state directory or socket.
-    #[error("another node uses {path}; stop it first. A machine has room for one node", path = path.display())]
+    #[error("another node uses {path}; stop it first. Only one agent can run per machine", path = path.display())]
     InUse {
         /// The state directory or socket that is in use.
         path: PathBuf,

@@ -170,8 +170,8 @@ pub(crate) fn identify(
     first.iter().for_each(|change| membership.apply(change));
     if membership.members().len() > 1 && args.key_file.is_none() {
         return Err(Error::Usage(
-            "more than one member is known, so they need a key: make one with `(umask 077; head -c 32 /dev/urandom > FILE)`, copy it to every \
-             node and give --key-file FILE"
+            "multiple members need a shared key: create one with `(umask 077; head -c 32 /dev/urandom > FILE)`, copy it to every node and \
+             set --key-file FILE"
                 .into(),
         ));
     }
@@ -217,7 +217,7 @@ pub(crate) fn listed(members: &[(String, IpAddr)]) -> Result<BTreeMap<String, Ip
     for (name, ip) in members {
         if let Some((other, _)) = listed.iter().find(|(_, at)| *at == ip) {
             return Err(Error::Usage(format!(
-                "--member {other}={ip} and --member {name}={ip} give two members one address: give each its own"
+                "--member {other}={ip} and --member {name}={ip} use the same IP: give each member its own IP"
             )));
         }
         if listed.insert(name.clone(), *ip).is_some() {
@@ -419,7 +419,7 @@ mod tests {
             identify(&config, None, &host("box"), &[])
                 .unwrap_err()
                 .to_string(),
-            "--member a=192.0.2.1 and --member b=192.0.2.1 give two members one address: give each its own"
+            "--member a=192.0.2.1 and --member b=192.0.2.1 use the same IP: give each member its own IP"
         );
     }
 

@@ -66,9 +66,9 @@ impl<Src: Source> Source for Inherited<Src> {
         match text.map(|text| settings(&text, self.flags.as_ref())) {
             Some(Ok(given)) => self.source.replace(given),
             Some(Err(problem)) => self.source.report(*problem),
-            None => info!(
-                "no settings of kube-proxy are inherited, because there is no {CONFIG_ORIGIN}"
-            ),
+            None => {
+                info!("no kube-proxy settings are inherited, because there is no {CONFIG_ORIGIN}")
+            }
         }
         self.first.take().map(|first| self.source.complete(first))
     }
@@ -85,7 +85,7 @@ impl<Src: Source> Source for Inherited<Src> {
 /// `ferrolb check` lists them.
 fn settings(text: &str, flags: Option<&Value>) -> Result<ParsedConfig, Box<Problem>> {
     let (config, dropped) = inherit(text, flags).map_err(|problem| problem.at(CONFIG_ORIGIN))?;
-    info!("the settings of kube-proxy are inherited from {CONFIG_ORIGIN}");
+    info!("kube-proxy settings are inherited from {CONFIG_ORIGIN}");
     for problem in dropped {
         warn!("{}", problem.at(CONFIG_ORIGIN));
     }
@@ -105,7 +105,7 @@ async fn ask(client: Client, tell: watch::Sender<ConfigMapText>) {
         };
         let why = refusal(&error, &format!("get configmaps in namespace {namespace}")).to_string();
         if tell.send_replace(Err(why.clone())).as_ref() != Err(&why) {
-            warn!("this node waits for {CONFIG_ORIGIN}: {why}");
+            warn!("this node is waiting for {CONFIG_ORIGIN}: {why}");
         }
         tokio::time::sleep(retry.next(0)).await;
     }

@@ -56,7 +56,7 @@ pub(crate) fn watch(
 
 fn problem_with(error: KeyError) -> Problem {
     let text = format!(
-        "{error}. This node continues with the key that it read before, but it could not start again"
+        "{error}. The agent keeps using the previously loaded key, but would fail to restart"
     );
     let cause = Cause::reported(kinds::NO_KEY, text);
     Problem::new(Subject::part(Part::Speaker), cause).field("--key-file")
@@ -89,7 +89,7 @@ mod tests {
         write("short");
         assert!(said().await.unwrap().contains("holds 5 bytes"));
         std::fs::remove_file(&file).unwrap();
-        assert!(said().await.unwrap().contains("could not start again"));
+        assert!(said().await.unwrap().contains("would fail to restart"));
         write("the next key, for whatever reason\n");
         assert_eq!(said().await, None);
         assert!(!used.has_changed().unwrap());

@@ -86,13 +86,13 @@ pub async fn lock_datapath() -> Result<(), Error> {
             let process = holder.pid().filter(|pid| *pid > 0);
             let process = process.map_or_else(String::new, |pid| format!(" (process {pid})"));
             Err(Error::Failed(format!(
-                "another ferrolb{process} manages the datapath of this machine, which has room for one: stop it first. A second agent \
-                 can run with --proxy none"
+                "another ferrolb{process} manages the datapath of this machine: stop that process first. A second agent can run with \
+                 --proxy none"
             )))
         }
         None => {
             tracing::warn!(
-                "the socket @{DATAPATH_SOCKET} cannot be had, so a second agent on this machine would not be noticed"
+                "cannot bind the socket @{DATAPATH_SOCKET}, so a second agent on this machine would go undetected"
             );
             Ok(())
         }

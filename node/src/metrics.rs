@@ -62,7 +62,7 @@ pub(crate) fn registry(mode: &'static str, speaker: watch::Receiver<Snapshot>) -
     let build = Family::<[(&str, &str); 2], Gauge>::default();
     let labels = [("version", env!("CARGO_PKG_VERSION")), ("proxy", mode)];
     build.get_or_create(&labels).set(1);
-    registry.register("ferrolb_build_info", "The version of the program", build);
+    registry.register("ferrolb_build_info", "The ferrolb version", build);
     let ours = registry.sub_registry_with_prefix("ferrolb_speaker");
     ours.register_collector(Box::new(Speaker(speaker)));
     registry
@@ -177,8 +177,8 @@ impl Exporter {
     pub(crate) fn problem(&self) -> Option<Problem> {
         let why = self.port.as_ref().err()?;
         let text = format!(
-            "there are no metrics, because this node cannot answer on {} ({why}): if kube-proxy still runs, stop it, or name another \
-             address",
+            "metrics are unavailable because this node cannot listen on {} ({why}): stop kube-proxy if it is still running, or set a \
+             different bind address",
             self.address
         );
         let problem = Problem::new(
@@ -233,22 +233,22 @@ impl Collector for Speaker {
             ),
             (
                 "failovers",
-                "Addresses that this node took over because their announcer was gone or could not go on",
+                "VIPs that failed over to this node because their owner was down or could no longer announce them",
                 counters.failovers,
             ),
             (
                 "moves",
-                "Addresses that this node took over from a node that was still able to announce them",
+                "VIPs that this node took over from a node that was still able to announce them",
                 counters.moves,
             ),
             (
                 "false_deaths",
-                "How often other members took this node for dead although it was running",
+                "Times that other members declared this node dead while it was running",
                 counters.false_deaths,
             ),
             (
                 "conflicts",
-                "How often another station claimed an address that this node announces",
+                "Times that another host claimed a VIP that this node announces",
                 counters.conflicts,
             ),
             (
@@ -266,7 +266,7 @@ impl Collector for Speaker {
         for (name, help, value) in [
             (
                 "announced_addresses",
-                "Addresses that this node announces",
+                "VIPs that this node announces",
                 number(snapshot.announced),
             ),
             (
@@ -276,17 +276,17 @@ impl Collector for Speaker {
             ),
             (
                 "live_members",
-                "Members that are heard, and this node",
+                "Reachable members, including this node",
                 number(snapshot.members.iter().filter(alive).count()),
             ),
             (
                 "settled",
-                "Whether this node knows who announces what",
+                "Whether this node has learnt the owner of each VIP",
                 snapshot.settled.into(),
             ),
             (
                 "majority",
-                "Whether more than half of the members are heard",
+                "Whether more than half of the members are reachable",
                 snapshot.majority.into(),
             ),
             (
@@ -315,7 +315,7 @@ impl Collector for Speaker {
         }
         let late = Duration::from_micros(counters.latest).as_secs_f64();
         let gauge = ConstGauge::new(late);
-        let help = "The longest that the speaker kept a heartbeat waiting";
+        let help = "Longest delay of a speaker heartbeat";
         let place =
             encoder.encode_descriptor("longest_delay_seconds", help, None, MetricType::Gauge)?;
         gauge.encode(place)

@@ -222,8 +222,8 @@ impl Observed {
             _ if let Some(ip) = self.strays.withheld(service) => (
                 Reason::OutsidePools,
                 format!(
-                    "its status shows {ip}, which is in no pool, so no node serves it: add it to a pool, or start \
-                     `ferrolb controller`, which corrects the status"
+                    "the Service's status shows {ip}, which is in no pool, so no node serves it: add the IP to a pool, or start `ferrolb \
+                     controller`, which corrects the status"
                 ),
             ),
             // Only running agents remember a deleted pool, so the VIP works until they restart.
@@ -232,7 +232,7 @@ impl Observed {
             Some(outcome) if outcome.is_problem() => (outcome.reason, outcome.message.clone()),
             _ => (
                 Reason::NotSettled,
-                "the controller has not given it an address yet: is `ferrolb controller` running?"
+                "the controller has not assigned a load-balancer IP yet: is `ferrolb controller` running?"
                     .to_owned(),
             ),
         };

@@ -121,10 +121,10 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
             drop(first.take());
             match (changed, now) {
                 (false, _) => {}
-                (true, true) => info!(%at, "the other proxy on this machine serves again"),
+                (true, true) => info!(%at, "the other proxy on this node is healthy again"),
                 (true, false) => warn!(
                     %at,
-                    "the other proxy on this machine does not serve, so other nodes take over the addresses of this one"
+                    "the other proxy on this node is unhealthy, so this node's VIPs fail over to other nodes"
                 ),
             }
             tokio::time::sleep(answers.pause(Instant::now())).await;
@@ -152,8 +152,8 @@ pub(crate) fn checks() -> (mpsc::Sender<Check>, mpsc::Receiver<IpAddr>) {
                 {
                     warn!(
                         %address,
-                        "the other proxy on this machine does not report a new endpoint after {ENDPOINT_SYNC_TIMEOUT:?}; this node may announce the \
-                         address anyway, so check that proxy's log"
+                        "the other proxy on this machine does not report a new endpoint after {ENDPOINT_SYNC_TIMEOUT:?}; this node may \
+                         announce the VIP anyway, so check that proxy's log"
                     );
                 }
                 let _ = tell.send(address).await;

@@ -61,7 +61,7 @@ impl ProxyChoice {
 
     fn automatic(has_ipvs: Result<(), KernelError>) -> Result<Self, KernelError> {
         match has_ipvs {
-            Ok(()) => Ok(Self::because(Kind::Ipvs, "the kernel has it")),
+            Ok(()) => Ok(Self::because(Kind::Ipvs, "the kernel supports it")),
             Err(KernelError::Missing { what, .. }) => {
                 let cause = format!("the kernel cannot load {what}");
                 Ok(Self::because(Kind::Nftables, &cause))

@@ -31,7 +31,7 @@ pub(crate) fn keep<T: Serialize + Send + Sync + 'static>(
             let to = file.clone();
             let write = move || state_file::replace(&to, &text.map_err(io::Error::other)?);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
-                warn!(file = %file.display(), %error, "a file for the next agent was not written");
+                warn!(file = %file.display(), %error, "cannot write a state file for the next agent start");
             }
         }
     });

@@ -119,7 +119,7 @@ pub(crate) async fn run<A: Authority>(
         let (services, to_proxy) = proxy.map(|p| (&p.services, &mut p.changes)).unzip();
         tokio::select! {
             (signal, why) = signals.stop() => {
-                info!(signal, "stopping; what is programmed stays");
+                info!(signal, "stopping; programmed rules stay in place");
                 break why;
             }
             Some(ended) = node.tasks.join_next() => {
@@ -336,7 +336,7 @@ impl<A: Authority> Node<A> {
             Ok(())
         };
         tokio::time::timeout(SHUTDOWN_TIMEOUT, ended).await.unwrap_or_else(|_| {
-            warn!("the parts of the node have not stopped within {SHUTDOWN_TIMEOUT:?}; the node exits without waiting for them, and the kernel keeps what is programmed");
+            warn!("the agent's components have not stopped within {SHUTDOWN_TIMEOUT:?}; exiting anyway, and programmed rules stay in place");
             Ok(())
         })
     }

@@ -46,7 +46,7 @@ impl Signals {
     pub(crate) async fn unless<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             (signal, _) = self.stop() => {
-                tracing::info!(signal, "stopping before the start was complete; what is programmed stays");
+                tracing::info!(signal, "stopping before startup completed; programmed rules stay in place");
                 None
             }
             done = step => Some(done),

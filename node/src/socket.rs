@@ -63,7 +63,8 @@ impl StatusSocket {
         match std::fs::symlink_metadata(path) {
             // Replace only a socket, because any other file at this path may belong to another program.
             Ok(found) if !found.file_type().is_socket() => {
-                let other = std::io::Error::other("this is not a socket, and it stays as it is");
+                let other =
+                    std::io::Error::other("this is not a socket, so the file was not replaced");
                 return Err(file(other));
             }
             Ok(_) => std::fs::remove_file(path).map_err(file)?,

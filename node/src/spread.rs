@@ -16,8 +16,8 @@ use crate::config::AgentConfig;
 use crate::other_proxy;
 
 /// The status note shown while this node has more than its share of the VIPs.
-pub(crate) const NOTE: &str = "this node started before others and still has more than its share of the addresses, because a move could end \
-                               sessions: `ferrolb rebalance` spreads them evenly";
+pub(crate) const NOTE: &str = "this node started before others and still has more than its share of the VIPs, because moving them could \
+                               break connections: `ferrolb rebalance` spreads them evenly";
 
 /// Starts a task that answers each of the speaker's queries with the VIPs that have no conntrack flows.
 pub(crate) fn start(
@@ -46,7 +46,7 @@ pub(crate) fn start(
 async fn idle(addresses: BTreeSet<IpAddr>, lans: Arc<Lans>) -> Option<Vec<IpAddr>> {
     let counts = flows::count(addresses.clone(), lans).await.ok()?;
     let counts = counts
-        .inspect_err(|error| info!(%error, "cannot see the flows, so no address is spread"))
+        .inspect_err(|error| info!(%error, "cannot read conntrack entries, so VIPs are not rebalanced automatically"))
         .ok()?;
     Some(Vec::from_iter(
         addresses

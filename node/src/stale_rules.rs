@@ -93,11 +93,11 @@ impl OtherProxy {
     async fn remove_own_rules(&self) -> Option<Problem> {
         let _lock = lock::bind_datapath().ok()?;
         let Err(error) = remove_datapath(&self.linux).await else {
-            info!("the other proxy serves, so the rules of ferrolb's own are removed");
+            info!("the other proxy is healthy, so ferrolb's rules are removed");
             return None;
         };
         let text = format!(
-            "ferrolb's old rules come before those of the other proxy, and cannot be removed: {error}"
+            "ferrolb's stale rules take precedence over the other proxy's, and cannot be removed: {error}"
         );
         Some(problem(&self.node, kinds::STALE_RULES, text))
     }
@@ -110,7 +110,7 @@ impl OtherProxy {
             return None;
         }
         let evidence = if has_own_rules {
-            "ferrolb's old rules decide, which nobody updates"
+            "ferrolb's stale rules still handle the traffic"
         } else if has_answered {
             "one did before"
         } else {
@@ -121,14 +121,14 @@ impl OtherProxy {
             match other_proxy::serves(address).await {
                 true if other_proxy::rules_of_kube_proxy().await?.is_empty() => return None,
                 true => {
-                    "kube-proxy's old rules decide (beside a third proxy, `ferrolb migrate clean --yes --force` removes them)"
+                    "kube-proxy's stale rules still handle the traffic (if you run a third proxy, `ferrolb migrate clean --yes --force` removes them)"
                 }
                 false => "the API server's ClusterIP does not work",
             }
         };
         let text = format!(
-            "this node has no service proxy: none says at {} that it serves, and {evidence}. Start kube-proxy (`ferrolb migrate undo`), or let ferrolb \
-             be the proxy (`ferrolb migrate apply`, with the Helm value proxy=auto). If your proxy answers elsewhere, set \
+            "this node has no service proxy: none reports healthy at {}, and {evidence}. Start kube-proxy (`ferrolb migrate undo`), or let \
+             ferrolb be the proxy (`ferrolb migrate apply`, with the Helm value proxy=auto). If your proxy answers elsewhere, set \
              --other-proxy-healthz",
             self.healthz
         );
@@ -143,7 +143,7 @@ fn problem(node: &str, word: &str, text: impl Into<String>) -> Problem {
 
 /// The problem of an agent that reaches the API server only through its own rules, which a reboot removes.
 pub(crate) fn no_server(node: &str) -> Problem {
-    let text = "after its next boot this node has no service proxy, because ferrolb reaches the API server through its own rules: set the \
+    let text = "after a reboot this node will have no service proxy, because ferrolb reaches the API server through its own rules: set the \
                 chart's value `server` (--server) to the API server's own address";
     problem(node, kinds::NO_PROXY, text)
 }
@@ -178,7 +178,7 @@ pub(crate) async fn remove_those_of_kube_proxy(mut proxy: watch::Receiver<Snapsh
         && !found.is_empty()
     {
         match kube_proxy.remove(&found).await.first() {
-            None => info!("ferrolb serves, so kube-proxy's rules are removed"),
+            None => info!("ferrolb's proxy has synced, so kube-proxy's rules are removed"),
             Some(error) => warn!(%error, "kube-proxy's rules were not removed"),
         }
     }

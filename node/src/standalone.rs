@@ -245,7 +245,7 @@ impl<S: Store> Standalone<S> {
                         send.extend(answer.map(|m| (from, Message::Manifests(m).encode())));
                     }
                     Action::Refused { from, why } => {
-                        debug!(%from, why, "message about assignments refused")
+                        debug!(%from, why, "rejected an assignment message")
                     }
                 }
             }

@@ -79,7 +79,7 @@ pub(crate) fn check(args: &AgentConfig) -> Result<(), Error> {
         && args.manifests.as_deref().and_then(place) == Some(state)
     {
         return Err(Error::Usage(
-            "--state and --manifests name the same folder: give --state a folder of its own, because the node's state is not a manifest".into(),
+            "--state and --manifests name the same directory: use a separate directory for --state, because state files are not manifests".into(),
         ));
     }
     let v4 = args
@@ -492,7 +492,7 @@ mod tests {
         same.manifests = Some(dir.path().to_owned());
         let same = check(&same).unwrap_err().to_string();
         assert!(
-            same.starts_with("--state and --manifests name the same folder"),
+            same.starts_with("--state and --manifests name the same directory"),
             "{same}"
         );
         let mut twice = AgentConfig::new(dir.path().join("s"));

@@ -59,7 +59,9 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The path exists but is not a state file.
-    #[error("{path}: {why}: put a backup in its place, or delete it to start without assignments")]
+    #[error(
+        "{path}: {why}: restore the file from a backup, or delete it to start without assignments"
+    )]
     Strange {
         /// The path of the state file.
         path: PathBuf,
@@ -68,7 +70,8 @@ pub enum StoreError {
     },
     /// The state file's content is invalid.
     #[error(
-        "{path}: not readable as assignments ({why}); a copy is kept as {copy}: put a backup in its place, or delete it to start without assignments"
+        "{path}: not readable as assignments ({why}); a copy is kept as {copy}: restore the file from a backup, or delete it to start \
+         without assignments"
     )]
     Corrupt {
         /// The path of the state file.
@@ -98,7 +101,7 @@ impl StoreError {
             Self::Permission { path } => (
                 path,
                 "permission denied".to_owned(),
-                "Run the node as root, or make its user the owner of the folder",
+                "Run the agent as root, or make its user the owner of the directory",
             ),
             Self::Io { path, source } => (path, source.to_string(), room),
             Self::Stalled { path } => (
@@ -287,7 +290,7 @@ impl DirStore {
                 None => Ok(Some(saved)),
                 Some(n) => {
                     let why = format!(
-                        "it has the round or number {n}, but members only accept numbers below {MAX_ROUND}"
+                        "the file contains the round or number {n}, but members only accept numbers below {MAX_ROUND}"
                     );
                     Err(self.corrupt(path, &bytes, why))
                 }

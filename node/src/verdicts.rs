@@ -82,14 +82,14 @@ fn log_changes(old: &Peers, new: &Peers) {
     for node in BTreeSet::from_iter(old.keys().chain(new.keys())) {
         match endpoints(new, node) {
             state if state == endpoints(old, node) => {}
-            PeerState::Up => info!(node, "a node is up; its endpoints are no longer left out"),
+            PeerState::Up => info!(node, "a node is up; its endpoints are no longer excluded"),
             PeerState::Suspect => warn!(
                 node,
-                "a node is suspect; its endpoints are left out for new connections"
+                "a node is suspect; its endpoints are excluded from new connections"
             ),
             PeerState::Down => warn!(
                 node,
-                "a node is down; UDP flows and affinities leave its endpoints"
+                "a node is down; UDP flows and affinities move off its endpoints"
             ),
         }
     }

@@ -36,7 +36,8 @@ pub(crate) fn answer(request: StatusRequest, me: &str, proxy: ProxyChoice, waits
 fn status(me: &str, proxy: ProxyChoice, waits_for: Vec<String>) -> NodeStatus {
     let problem = |what: String| {
         let text = format!(
-            "this node waits until it has read all objects. Until then it changes nothing, and what was programmed before its start stays. Not read yet: {what}"
+            "this node is waiting for the initial list of objects. Until then it changes nothing, and existing rules stay in place. Not \
+             read yet: {what}"
         );
         Problem::new(Subject::Input, Cause::reported(kinds::WAITS, text))
     };

@@ -116,7 +116,7 @@ impl Fetch {
             // The assignment table's size or encoding changed mid-transfer: the sender now runs a different binary, or is forging the
             // chunks.
             return Progress::Done(Err(
-                "the table changed its size while it was sent".to_owned()
+                "the assignment table changed size during the transfer".to_owned()
             ));
         }
         if self.total.is_none() {

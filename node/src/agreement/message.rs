@@ -86,14 +86,14 @@ pub enum Message {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The message is too short or too long, or has a number out of range.
-    #[error("the message about assignments is cut off, too long, or says something impossible")]
+    #[error("the assignment message is truncated, too long or invalid")]
     Content,
     /// A Paxos round or proposal number of `MAX_ROUND` or more.
-    #[error("the message about assignments contains {0}, which is higher than any valid number")]
+    #[error("the assignment message contains {0}, which is higher than any valid number")]
     TooHigh(u64),
     /// An unsupported format version.
     #[error(
-        "the message about assignments has format {0}; this version speaks {FORMAT_VERSION}: run the same version on all nodes"
+        "the assignment message has format {0}, but this version supports format {FORMAT_VERSION}: run the same version on all nodes"
     )]
     Format(u8),
 }

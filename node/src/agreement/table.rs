@@ -144,7 +144,7 @@ fn encode<'a>(rows: impl Iterator<Item = Row<'a>>) -> Vec<u8> {
 fn possible(key: &ObjectKey, assignment: &Assignment) -> Result<(), String> {
     if assignment.cluster_ips.len() > 2 || assignment.addresses.len() > 2 {
         return Err(format!(
-            "{key} has more than two ClusterIPs or more than two load-balancer addresses"
+            "{key} has more than two ClusterIPs or more than two load-balancer IPs"
         ));
     }
     Ok(())

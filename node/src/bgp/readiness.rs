@@ -57,8 +57,8 @@ impl Readiness {
     }
 
     pub(crate) fn problem(&self) -> Option<Problem> {
-        let text = "this agent has no good version of it, and stays unready so that a roll-out does not take the routes of the other \
-                    nodes too: correct or delete the object";
+        let text = "this agent has no valid version of the object, and stays unready so that a rollout does not withdraw the other nodes' \
+                    routes too: fix or delete the object";
         let cause = Cause::reported(kinds::NOT_READY, text);
         Some(Problem::new(self.obstacle.clone()?, cause))
     }

@@ -43,19 +43,19 @@ impl Role {
     pub(crate) fn reason(self, may_proxy: bool) -> Option<&'static str> {
         Some(match (self.proxy, self.announces) {
             (ProxyRole::Other, false) if may_proxy => {
-                "MetalLB and another proxy serve, and ferrolb waits: `ferrolb migrate apply` takes over"
+                "ferrolb is on standby while MetalLB and another proxy are running: `ferrolb migrate apply` takes over"
             }
             (ProxyRole::Other, true) if may_proxy => {
-                "ferrolb only announces, beside another proxy: `ferrolb migrate apply` replaces kube-proxy"
+                "ferrolb only announces VIPs, alongside another proxy: `ferrolb migrate apply` replaces kube-proxy"
             }
             (ProxyRole::Leaving | ProxyRole::Fallback, _) => {
                 "ferrolb is the proxy only until kube-proxy serves: `ferrolb migrate apply` or `undo` completes the change"
             }
             (_, false) => {
-                "MetalLB announces, and ferrolb waits: `ferrolb migrate apply` takes over"
+                "MetalLB announces the VIPs, and ferrolb is on standby: `ferrolb migrate apply` takes over"
             }
             (_, true) if self.yields_sessions => {
-                "MetalLB has the BGP sessions, and ferrolb waits: `ferrolb migrate apply` takes over"
+                "MetalLB holds the BGP sessions, and ferrolb is on standby: `ferrolb migrate apply` takes over"
             }
             (_, true) => return None,
         })

@@ -79,7 +79,7 @@ async fn supervise(args: &AgentConfig) -> Result<(), Error> {
             replaces_kube_proxy: matches!(role.proxy, ProxyRole::Ours | ProxyRole::Fallback)
                 && !was_proxy,
         };
-        info!(proxy = ?role.proxy, announces = role.announces, "{}", launch.reason.unwrap_or("ferrolb waits for no other program"));
+        info!(proxy = ?role.proxy, announces = role.announces, "{}", launch.reason.unwrap_or("ferrolb is not on standby for any other component"));
         let config = launch.restrict(args.clone());
         let (stop, stopped) = Signals::channel();
         let mut agent =

@@ -42,13 +42,13 @@ impl ControlPlaneConfig {
         let (address, members) = (self.address, listed(&self.members)?);
         let mistake = if let Some((name, _)) = members.iter().find(|(_, ip)| **ip == address) {
             format!(
-                "{address} is the address of member {name}: choose a free address of the members' LAN"
+                "{address} is the IP of member {name}: choose an unused IP on the members' LAN as the VIP"
             )
         } else if members
             .values()
             .any(|ip| Some(ip.is_ipv4()) != members.values().next().map(IpAddr::is_ipv4))
         {
-            "some members have an IPv4 address and others an IPv6 address: give all the same kind"
+            "some members have an IPv4 address and others an IPv6 address: use the same IP family for all members"
                 .to_owned()
         } else {
             return Ok(());
@@ -69,12 +69,12 @@ impl ControlPlaneConfig {
                         .map(ToString::to_string),
                 );
                 Err(Error::Usage(format!(
-                    "this machine has the address of no --member (it has: {}): add it, or bring its interface up first",
+                    "no --member matches an IP of this machine (local IPs: {}): add this machine as a --member, or bring its interface up first",
                     usable.join(", ")
                 )))
             }
             ref several => Err(Error::Usage(format!(
-                "this machine has the addresses of several members ({}): name each machine once",
+                "this machine has the IPs of several members ({}): list each machine once",
                 several.join(", ")
             ))),
         }

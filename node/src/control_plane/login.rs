@@ -67,12 +67,13 @@ impl Login {
         if state(&anonymous) != Listening {
             return judged(anonymous);
         }
-        let mut why = "no kubelet of kubeadm, k3s or RKE2 has a certificate here".to_owned();
+        let mut why =
+            "this machine has no kubelet certificate from kubeadm, k3s or RKE2".to_owned();
         for (file, read) in self.read().await {
             why = match read {
                 Ok(credentials) => match self.ask_with(credentials, probe).await {
                     Ok(answer) => return judged(answer),
-                    Err(refusal) => format!("with {} it {refusal}", file.display()),
+                    Err(refusal) => format!("with {} the probe {refusal}", file.display()),
                 },
                 Err(error) => format!("{} cannot be used ({error})", file.display()),
             };

@@ -25,7 +25,7 @@ impl Metrics {
     pub(super) fn new(address: SocketAddr, speaker: watch::Receiver<Snapshot>) -> Self {
         let mut registry = crate::metrics::registry("none", speaker);
         let states = Family::default();
-        let help = "1 for the state of this machine's API server";
+        let help = "1 for the current state of the local API server";
         registry.register(
             "ferrolb_control_plane_api_server",
             help,
@@ -63,7 +63,7 @@ impl Metrics {
     pub(super) fn failure(&self) -> Option<String> {
         let why = self.port.as_ref()?.as_ref().err()?;
         Some(format!(
-            "there are no metrics, because {} cannot be opened ({why}): give another --metrics-bind-address",
+            "metrics are unavailable because {} cannot be opened ({why}): set a different --metrics-bind-address",
             self.address
         ))
     }

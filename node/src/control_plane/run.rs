@@ -85,7 +85,7 @@ async fn run(config: &ControlPlaneConfig) -> Result<(), Error> {
         .filter(|link| !link.loopback)
         .flat_map(|link| local.subnets(link.index));
     let note = (!subnets.any(|net| net.contains(&config.address))).then(|| {
-        format!("{} is in no subnet of this machine, so clients reach it only by a route to this LAN: is it mistyped?", config.address)
+        format!("{} is in no subnet of this machine, so clients need a route to this LAN to reach it: check the VIP for a typo", config.address)
     });
     if let Some(note) = &note {
         warn!("{note}");
@@ -151,7 +151,7 @@ async fn await_key(
     loop {
         let text = match Key::read(&config.key_file) {
             Err(missing @ (KeyError::Missing(_) | KeyError::Short(_, 0))) => {
-                format!("this member waits for its key: {missing}")
+                format!("waiting for the shared key: {missing}")
             }
             read => return read.map_err(Error::failed),
         };
@@ -279,7 +279,7 @@ impl<'a> Member<'a> {
             };
             *age = age.saturating_add(1);
             if f64::from(*age) > lifetime && self.reports.remove(&member.name).is_some() {
-                info!(member = member.name, "the report of a member has expired");
+                info!(member = member.name, "a member's report has expired");
                 self.speaker.changes.put(vec![advertisement(&self.reports)]);
             }
         }
@@ -290,7 +290,7 @@ impl<'a> Member<'a> {
         let before = self.reports.insert(member.to_owned(), report);
         if before.map(|before| before.state) != Some(report.state) {
             let answers = self.answers.borrow();
-            info!(member, state = ?report.state, why = answers.failure().filter(|_| member == self.me), "the state of an API server has changed");
+            info!(member, state = ?report.state, why = answers.failure().filter(|_| member == self.me), "an API server changed state");
         }
         if before != Some(report) {
             self.speaker.changes.put(vec![advertisement(&self.reports)]);

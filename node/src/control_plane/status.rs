@@ -45,9 +45,11 @@ pub(super) fn status(
     {
         let text = match failure.filter(|_| member == me) {
             Some(failure) => format!(
-                "the API server of this machine is {state:?}, because {failure}: see its log, and check that it runs and listens on all addresses"
+                "the local API server is {state:?}, because {failure}: check its log, and that it is running and listening on all addresses"
             ),
-            None => format!("the API server of member {member} is {state:?}: ask that member why"),
+            None => format!(
+                "the API server of member {member} is {state:?}: see that member's status for the cause"
+            ),
         };
         problems.push(problem(kinds::API_SERVER_UNREADY, text));
     }
@@ -63,7 +65,8 @@ pub(super) fn status(
     if let Some((own, why)) = reports.get(me).zip(failure)
         && own.state == ApiServerState::Listening
     {
-        notes.push(format!("the API server of this machine may be broken unnoticed, because it wants credentials, and {why}: give a --probe-kubeconfig with a client certificate or a token that it accepts"));
+        notes.push(format!("a failure of the local API server may go undetected, because its health check requires credentials, and {why}: \
+                            set --probe-kubeconfig to a kubeconfig with a client certificate or token that the API server accepts"));
     }
     let member = |m: &Member| MemberStatus {
         name: m.name.clone(),
@@ -98,8 +101,8 @@ fn reworded(mut problem: Problem) -> Problem {
             kinds::DROPPED => text
                 .push_str(". All members also need the same ADDRESS and the same --member options"),
             kinds::CARRIED => {
-                *text = "another program has put the address on an interface of this machine: stop kube-vip or keepalived, and remove \
-                         what it leaves with `ip address del`"
+                *text = "another process has added the VIP to an interface of this machine: stop kube-vip or keepalived, and remove the \
+                         leftover IP with `ip address del`"
                     .to_owned();
             }
             _ => {}
@@ -112,11 +115,11 @@ fn reworded(mut problem: Problem) -> Problem {
 fn barred(address: &Address) -> Option<Problem> {
     let why = match (address.barred?, address.owned()) {
         (Reason::AddressUnchecked, _) => return None,
-        (_, Some(host @ Owner::Host(_))) => format!("{host} has it: stop kube-vip or keepalived there, or choose a free address"),
-        (_, Some(owner)) => format!("it belongs to {owner}: choose a free address"),
-        (Reason::AddressOwned, None) => "somebody else has it: choose a free address".to_owned(),
-        (Reason::MemberUnheard, _) => "a member has it that this one does not hear: open their UDP port, and give all the same key and the same members".to_owned(),
-        _ => "no interface to its LAN is up: check the cable, and that the address is in the members' subnet".to_owned(),
+        (_, Some(host @ Owner::Host(_))) => format!("{host} is using the IP: stop kube-vip or keepalived there, or choose an unused IP"),
+        (_, Some(owner)) => format!("the IP belongs to {owner}: choose an unused IP"),
+        (Reason::AddressOwned, None) => "another host is using the IP: choose an unused IP".to_owned(),
+        (Reason::MemberUnheard, _) => "an unreachable member holds the VIP: open the members' UDP port, and use the same key and member list on all of them".to_owned(),
+        _ => "no interface on the VIP's LAN is up: check the cable, and that the VIP is in the members' subnet".to_owned(),
     };
     Some(problem(
         kinds::CANNOT_HOLD,

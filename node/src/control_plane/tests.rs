@@ -110,14 +110,14 @@ fn a_machine_finds_itself_among_the_members_and_mistakes_are_named() {
     };
     assert_eq!(me(&[2, 7]), "b");
     assert!(
-        me(&[7]).contains("no --member (it has: 192.0.2.7)")
+        me(&[7]).contains("no --member matches an IP of this machine (local IPs: 192.0.2.7)")
             && me(&[1, 2]).contains("several members (a, b)")
     );
     config.check().unwrap();
     for (third, says) in [
-        (ip(100), "is the address of member c"),
-        (ip(1), "two members one address"),
-        ("fd00::1".parse().unwrap(), "the same kind"),
+        (ip(100), "is the IP of member c"),
+        (ip(1), "give each member its own IP"),
+        ("fd00::1".parse().unwrap(), "the same IP family"),
     ] {
         config.members.splice(2.., [("c".into(), third)]);
         assert!(

@@ -74,12 +74,12 @@ impl HealthCheckCounters {
         for (name, help, family) in [
             (
                 "proxy_healthz",
-                "Answers at /healthz, by HTTP status",
+                "Responses from /healthz, by HTTP status",
                 &self.healthz,
             ),
             (
                 "proxy_livez",
-                "Answers at /livez, by HTTP status",
+                "Responses from /livez, by HTTP status",
                 &self.livez,
             ),
         ] {
@@ -231,9 +231,9 @@ impl HealthServer {
         let places: Vec<SocketAddr> = self.places.iter().map(|a| (*a, port).into()).collect();
         let opened = if (self.served.len() + 1) * places.len() <= self.room {
             open(&places, answer, &self.health_checks, &self.connections)
-                .map_err(|why| format!("{why}: stop the program that uses the port"))
+                .map_err(|why| format!("{why}: stop the process that uses the port"))
         } else {
-            Err("This node keeps its other open files for its own work: raise their hard limit (`ulimit -Hn`)".to_owned())
+            Err("The agent reserves its remaining file descriptors for other work: raise the hard limit on open files (`ulimit -Hn`)".to_owned())
         };
         match opened {
             Ok(served) => {
@@ -304,7 +304,7 @@ fn unopened(port: u16, why: &str) -> String {
 
 fn taken(address: SocketAddr, why: &str) -> String {
     format!(
-        "this node cannot answer on {address} ({why}), so it does not become ready: if kube-proxy still runs, stop it, or name another address"
+        "this node cannot listen on {address} ({why}), so it stays unready: stop kube-proxy if it is still running, or set a different bind address"
     )
 }
 

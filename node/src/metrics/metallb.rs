@@ -16,17 +16,17 @@ type AddressCounter = (&'static str, &'static str, fn(&Counts) -> u64);
 const ADDRESS_COUNTERS: [AddressCounter; 3] = [
     (
         "layer2_requests_received",
-        "ARP requests and neighbour solicitations for an address",
+        "ARP requests and neighbour solicitations for a VIP",
         |counts| counts.requests,
     ),
     (
         "layer2_responses_sent",
-        "Answers to ARP requests and neighbour solicitations for an address",
+        "Replies to ARP requests and neighbour solicitations for a VIP",
         |counts| counts.responses,
     ),
     (
         "layer2_gratuitous_sent",
-        "Gratuitous ARP frames and unsolicited neighbour advertisements for an address",
+        "Gratuitous ARP frames and unsolicited neighbour advertisements for a VIP",
         |counts| counts.gratuitous,
     ),
 ];
@@ -48,7 +48,7 @@ impl MetalLb {
 impl Collector for MetalLb {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let addresses = self.meter.read();
-        let help = "Addresses that this node announces, with their Services";
+        let help = "VIPs that this node announces, with their Services";
         let name = "speaker_announced";
         let mut lines = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (ip, counts) in &addresses {

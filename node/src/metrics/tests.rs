@@ -154,7 +154,7 @@ async fn a_port_that_somebody_has_is_a_problem_until_it_is_free() {
     let said = exporter.problem().unwrap().to_string();
     assert!(
         said.contains("--metrics-bind-address")
-            && said.contains("if kube-proxy still runs, stop it"),
+            && said.contains("stop kube-proxy if it is still running"),
         "{said}"
     );
     drop(holder);

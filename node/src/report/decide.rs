@@ -114,14 +114,14 @@ fn unasked(ip: &IpAddr) -> ExternalIpStatus {
         node: None,
         interfaces: Default::default(),
         answered: None,
-        message: format!("only the nodes know who answers for {ip}"),
+        message: format!("only the agents report which node announces {ip}"),
     }
 }
 
 /// Why clients of the Service port at `index` are refused although endpoints are ready.
 fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
     const MATCH_PORTS: &str =
-        "Give the ports of the endpoints and of the Service the same name and protocol";
+        "Use the same port name and protocol in the Service and its endpoints";
     let port = view.ports.get(usize::from(index))?;
     let number = format!("port {}/{}", port.port, port.protocol);
     let protocol = port.protocol;
@@ -132,7 +132,7 @@ fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
                 "{protocol} port that matches spec.ports[{index}].targetPort {}",
                 quoted(name)
             ),
-            format!("Use the name of a {protocol} port of the containers"),
+            format!("Use the name of a {protocol} container port"),
         ),
         (TargetPort::Number(_), "") => (
             "an",
@@ -160,14 +160,14 @@ fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
 /// The status message for a Service of another load-balancer class. `without` means that it has no VIP yet.
 fn left(view: &Service, without: bool) -> String {
     match &view.load_balancer_class {
-        _ if !without => "another load balancer announces its addresses".to_owned(),
+        _ if !without => "another load balancer announces the Service's VIPs".to_owned(),
         Some(class) => format!(
-            "its spec.loadBalancerClass is {}, and no load balancer of that class has given it an address. Install that one, or create the \
-             Service without the field",
+            "spec.loadBalancerClass is {}, and no load balancer of that class has assigned an IP. Install that load balancer, or create \
+             the Service without the field",
             quoted(class)
         ),
-        None => "it has no spec.loadBalancerClass, and no other load balancer has given it an address. Install one, or create the Service \
-                 with the class of this one"
+        None => "the Service has no spec.loadBalancerClass, and no other load balancer has assigned an IP. Install one, or create the \
+                 Service with ferrolb's class"
             .to_owned(),
     }
 }
@@ -175,7 +175,9 @@ fn left(view: &Service, without: bool) -> String {
 /// The status message that explains why a Service has no ready endpoint.
 fn unserved(view: &Service, endpoints: u32, hint: impl FnOnce() -> Option<String>) -> String {
     if let Some(hint) = (endpoints == 0).then(hint).flatten() {
-        return format!("connections are refused, because it has no usable endpoint. {hint}");
+        return format!(
+            "connections are refused, because the Service has no usable endpoint. {hint}"
+        );
     }
     let why = match endpoints {
         0 if view.selector.is_empty() => format!(
@@ -189,7 +191,7 @@ fn unserved(view: &Service, endpoints: u32, hint: impl FnOnce() -> Option<String
         1 => "has one endpoint, which is not ready. Check the pod".to_owned(),
         n => format!("has {n} endpoints, and none is ready. Check the pods"),
     };
-    format!("connections are refused, because it {why}")
+    format!("connections are refused, because the Service {why}")
 }
 
 fn ports(view: &Service) -> Box<[SmolStr]> {
@@ -217,7 +219,7 @@ fn first_fault(
         return (
             ServiceState::Ignored,
             Reason::NotProxied,
-            format!("it is {what}: nothing is programmed for it"),
+            format!("the Service is {what}: no rules are programmed"),
         );
     }
     match allocation.reason {
@@ -230,12 +232,15 @@ fn first_fault(
     if programmed == Programmed::Elsewhere && allocation.reason != Reason::Allocated {
         let (state, text) = match allocation.reason {
             Reason::OtherClass => (ServiceState::Ignored, left(view, vips.is_empty())),
-            _ => (ServiceState::Serving, "another proxy serves it".to_owned()),
+            _ => (
+                ServiceState::Serving,
+                "another proxy serves the Service".to_owned(),
+            ),
         };
         return (state, allocation.reason, text);
     }
     if programmed == Programmed::No {
-        let text = "its addresses are not in this node's kernel yet. If this lasts, see the problems of this node".to_owned();
+        let text = "the Service's IPs are not programmed on this node yet. If this persists, check the node's problems".to_owned();
         return (ServiceState::Pending, Reason::NotProgrammed, text);
     }
     // Another load balancer announces the VIPs of another `loadBalancerClass`, but this node programs them too.
@@ -278,7 +283,7 @@ fn first_fault(
     }
     let (reason, text) = match programmed {
         Programmed::Unasked(text) => (allocation.reason, text),
-        _ => (Reason::Programmed, "its addresses are in the kernel"),
+        _ => (Reason::Programmed, "the Service's IPs are programmed"),
     };
     (ServiceState::Serving, reason, text.to_owned())
 }
@@ -301,8 +306,8 @@ pub(crate) fn local_policy_fault(
     let (ip, node) =
         announced.find(|(_, node)| count(slices, &view.key, view, Some(node)).local == Some(0))?;
     Some(format!(
-        "{ip} is announced by {node}, which has no endpoint of this Service, and its spec.externalTrafficPolicy is Local. Run one of its pods \
-         there, set the policy to Cluster, or give it an address of its own"
+        "{ip} is announced by {node}, which has no endpoint of this Service, and spec.externalTrafficPolicy is Local. Run one of the \
+         Service's pods there, set the policy to Cluster, or give the Service its own VIP"
     ))
 }
 
@@ -319,6 +324,6 @@ fn endpoints_elsewhere(ip: IpAddr, view: &Service, slices: &EndpointIndex) -> Op
     };
     Some(format!(
         "no node announces {ip}. spec.externalTrafficPolicy of the Service is Local, and its endpoints run only on {nodes}. Check that \
-         ferrolb runs there: its status says why it does not announce, as on a node that is not on the LAN of the address"
+         ferrolb runs there: the agent's status shows the cause, such as a node that is not on the VIP's LAN"
     ))
 }

@@ -11,7 +11,7 @@ use super::model::ExternalIpStatus;
 use super::unannounced::{self, Unannounced};
 
 const USE_A_LOAD_BALANCER: &str =
-    "Unless a router sends it to a node, use a Service of type LoadBalancer instead";
+    "Unless the IP is routed to a node, use a Service of type LoadBalancer instead";
 
 /// How this node's proxy handles an externalIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,8 +49,7 @@ pub(super) fn status(about: ExternalIp<'_>) -> ExternalIpStatus {
         (_, Some(owner), _) => (
             false,
             format!(
-                "{ip} is left to {owner}, which answers for it. If that is a node on which kube-proxy ran, start ferrolb there. Otherwise \
-                 use an address that nobody else has"
+                "{ip} is in use by {owner}. If that host is a node that ran kube-proxy, start ferrolb there. Otherwise choose an unused IP"
             ),
         ),
         (_, _, Proxying::OnANode) => (true, format!("{ip} is on a node")),
@@ -69,20 +68,20 @@ fn unanswered(about: ExternalIp<'_>) -> String {
     let ExternalIp { ip, me, .. } = about;
     let why = match about.speaker {
         _ if about.proxying == Proxying::OtherProxy => {
-            "ferrolb announces no externalIPs beside another proxy. Unless a node has the address or a router sends it to one, use a \
-             Service of type LoadBalancer instead"
+            "ferrolb does not announce externalIPs alongside another proxy. Unless the IP is assigned or routed to a node, use a Service \
+             of type LoadBalancer instead"
                 .to_owned()
         }
         _ if ip.is_ipv6() => format!("it is an IPv6 address. {USE_A_LOAD_BALANCER}"),
         _ if !about.is_configured => format!(
-            "the KubeProxyConfiguration has ipvs.strictARP: true or another mode than ipvs. {USE_A_LOAD_BALANCER}"
+            "the KubeProxyConfiguration has ipvs.strictARP: true or a mode other than ipvs. {USE_A_LOAD_BALANCER}"
         ),
         None => format!(
             "only the first {MAX_ANNOUNCED_EXTERNAL_IPS} externalIPs of a Service are announced. Split the Service"
         ),
         Some(address) if address.reason == Reason::NoAdvertisement => format!(
-            "it is on no subnet of node {me}, or in a pool that is not advertised or has rules about who gets its addresses. Unless a \
-             router sends it to a node, put it into a pool without such rules that an L2Advertisement selects"
+            "it is on no subnet of node {me}, or in a pool that is not advertised or restricts allocation. Unless the IP is routed to a \
+             node, add it to an unrestricted pool that an L2Advertisement selects"
         ),
         Some(address) => {
             return unannounced::sentence(&Unannounced {
@@ -134,7 +133,7 @@ mod tests {
             (OnANode, Some(&routed), true, "is on a node"),
             (OnANode, None, true, "is on a node"),
             (Unserved, Some(&routed), false, "is not served"),
-            (OtherProxy, None, false, "beside another proxy"),
+            (OtherProxy, None, false, "alongside another proxy"),
         ] {
             let status = status(ExternalIp {
                 ip,

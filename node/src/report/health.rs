@@ -89,15 +89,14 @@ impl Health {
     pub fn of_cluster(status: &ClusterStatus) -> Self {
         let mut health = Self::default();
         let absent = status.nodes.iter().filter_map(|node| {
-            let advice =
-                (node.agent == Agent::Gone).then_some("check the node, and the agent's pod there");
+            let advice = (node.agent == Agent::Gone).then_some("check the node and its agent pod");
             Some((node.cause.as_deref().or(advice)?, node.name.clone()))
         });
         for (cause, nodes) in grouped(absent) {
             health.problems.push(fault(match nodes.as_slice() {
-                [node] => format!("the agent of node {node} is not heard: {cause}"),
+                [node] => format!("the agent on node {node} is not responding: {cause}"),
                 all => format!(
-                    "the agents of nodes {} are not heard: {cause}",
+                    "the agents on nodes {} are not responding: {cause}",
                     names(all, MAX_NAMES)
                 ),
             }));
@@ -199,12 +198,12 @@ pub fn absent_members(status: &NodeStatus) -> impl Iterator<Item = Finding> {
         let (state, advice) = match member.state {
             Status::Alive => return None,
             Status::Held => (
-                "keeps its addresses, but its agent is away",
+                "keeps its VIPs, but its agent is unavailable",
                 "start the agent, unless it is restarting",
             ),
             Status::Dead => ("is dead", "check the node, its agent and its key"),
             Status::Unknown => (
-                "has never been heard",
+                "has never responded",
                 "start its agent with the same key, and open the members' UDP port",
             ),
         };

@@ -25,7 +25,7 @@ pub(crate) fn add(status: &mut NodeStatus, losses: &BTreeMap<ObjectKey, Loss>) {
     );
     if !named.is_empty() {
         status.notes.push(format!(
-            "new connections to {named} keep failing or get no answer, which may be meant. `ferrolb explain` says where"
+            "new connections to {named} keep failing or get no answer, which may be intentional. `ferrolb explain` shows where they are lost"
         ));
     }
 }

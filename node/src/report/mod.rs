@@ -115,7 +115,7 @@ pub(crate) fn conflicts<'a>(
         let text = match others.len() {
             0 => station.to_string(),
             1 => format!("{station}. The same is true of {}", others[0]),
-            more => format!("{station}. The same is true of {more} more addresses"),
+            more => format!("{station}. The same is true of {more} more VIPs"),
         };
         let subject = Subject::Address {
             part: Part::Speaker,

@@ -21,7 +21,7 @@ fn problem(subject: Subject, text: impl Into<String>) -> Problem {
 /// A problem for each flag that is set but has no effect with `--proxy none`.
 pub(crate) fn arguments(args: &AgentConfig) -> impl Iterator<Item = Problem> {
     let beside = args.proxy == ProxyMode::None;
-    let text = "it has no effect, because another proxy serves the traffic (--proxy none): leave it out, and configure that proxy";
+    let text = "this flag has no effect, because another proxy serves the traffic (--proxy none): remove the flag, and configure that proxy instead";
     let all = [
         (
             "--external-ips",
@@ -103,7 +103,7 @@ fn annotation<'a>(
         n => format!(". The same is true of {n} more Services"),
     };
     let text = format!(
-        "it has no effect, because another proxy serves the traffic (--proxy none): remove it{more}"
+        "this annotation has no effect, because another proxy serves the traffic (--proxy none): remove it{more}"
     );
     let subject = Subject::object_of(Kind::Service, first.clone());
     let field = match name {
@@ -142,8 +142,8 @@ mod tests {
         assert_eq!(arguments(&args).count(), 0);
         args.proxy = ProxyMode::None;
         let expected = [
-            "--external-ips: it has no effect",
-            "--bridged-pods: it has no effect",
+            "--external-ips: this flag has no effect",
+            "--bridged-pods: this flag has no effect",
         ];
         assert_eq!(said(arguments(&args)), expected);
         assert_eq!(
@@ -185,8 +185,7 @@ mod tests {
         assert_eq!(objects(&cache), []);
         cache.source(&[slice("b", 3), slice("c", 1)]);
         let text = objects(&cache)[0].to_string();
-        let begin =
-            "Service default/b: ferrolb.io/weight of its endpoints: it has no effect, because";
+        let begin = "Service default/b: ferrolb.io/weight of its endpoints: this annotation has no effect, because";
         assert!(text.starts_with(begin), "{text}");
         assert!(text.ends_with("one more Service"), "{text}");
     }
@@ -220,8 +219,7 @@ mod tests {
                 message: String::new(),
             })
         });
-        let service =
-            "Service default/b: metadata.annotations[ferrolb.io/scheduler]: it has no effect";
+        let service = "Service default/b: metadata.annotations[ferrolb.io/scheduler]: this annotation has no effect";
         let expected = [
             "KubeProxyConfiguration: only hostnameOverride and clientConnection.kubeconfig have an effect",
             service,

@@ -50,9 +50,9 @@ pub fn explain<'p>(
             unusable.find(|pod| pod.key.namespace() == key.namespace() && selects(service, pod))
     {
         let why = if pod.finished {
-            "has finished. Add a pod that runs"
+            "has finished. Add a running pod"
         } else {
-            "has no status.podIP. Write the address of the pod there"
+            "has no status.podIP. Set that field to the pod's IP"
         };
         return Some(format!(
             "Pod {} matches its spec.selector, but {why}",
@@ -81,7 +81,7 @@ pub fn explain<'p>(
     let mut elsewhere = slices.elsewhere(key);
     if let Some(slice) = elsewhere.find(|slice| !exists(&slice.service)) {
         return Some(format!(
-            "EndpointSlice {} names a Service {}, but only counts in its own namespace. Create it in namespace {}",
+            "EndpointSlice {} names a Service {}, but only applies to its own namespace. Create the EndpointSlice in namespace {}",
             slice.key,
             key.name(),
             key.namespace()
@@ -101,7 +101,7 @@ fn mistake(problem: &Problem, slice: &ObjectKey) -> String {
         field => format!("{field}: "),
     };
     let cause = &problem.cause;
-    format!("EndpointSlice {slice} may be meant for it, but has a mistake. {field}{cause}")
+    format!("EndpointSlice {slice} may be meant for this Service, but is invalid. {field}{cause}")
 }
 
 /// The hint for a Service whose endpoints are all of the wrong IP family.
@@ -111,8 +111,8 @@ fn other_family(service: &Service, slices: &EndpointIndex) -> Option<String> {
     let found = Family::of(slice.endpoints.first()?.address);
     let wanted = Family::ALL.into_iter().find(|family| *family != found)?;
     Some(format!(
-        "Its endpoints are {found} (EndpointSlice {}), but its addresses are {wanted}. Add {found} to spec.ipFamilies, or endpoints with {wanted} \
-         addresses",
+        "The endpoints are {found} (EndpointSlice {}), but the Service's IPs are {wanted}. Add {found} to spec.ipFamilies, or add {wanted} \
+         endpoints",
         slice.key
     ))
 }

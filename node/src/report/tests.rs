@@ -362,18 +362,17 @@ fn a_slice_that_does_not_count_is_named_with_what_to_do() {
         (
             vec![of("default", "web-6", "web", "fd00::b")],
             vec![],
-            "Its endpoints are IPv6 (EndpointSlice default/web-6), but its addresses are IPv4. Add IPv6 to spec.ipFamilies, or endpoints with \
-             IPv4 addresses",
+            "The endpoints are IPv6 (EndpointSlice default/web-6), but the Service's IPs are IPv4. Add IPv6 to spec.ipFamilies, or add IPv4 endpoints",
         ),
         (
             vec![],
             problem("web-1", "ports[0].port", "0 is not a port"),
-            "EndpointSlice default/web-1 may be meant for it, but has a mistake. ports[0].port: 0 is not a port",
+            "EndpointSlice default/web-1 may be meant for this Service, but is invalid. ports[0].port: 0 is not a port",
         ),
         (
             vec![],
             problem("x", "metadata.labels", "the label is missing: add it"),
-            "EndpointSlice default/x may be meant for it, but has a mistake. metadata.labels: the label is missing: add it",
+            "EndpointSlice default/x may be meant for this Service, but is invalid. metadata.labels: the label is missing: add it",
         ),
         (
             vec![of("default", "web-1", "wbe", four)],
@@ -384,7 +383,7 @@ fn a_slice_that_does_not_count_is_named_with_what_to_do() {
         (
             vec![of("other", "a", "aaa", four), of("shop", "s", "web", four)],
             vec![],
-            "EndpointSlice shop/s names a Service web, but only counts in its own namespace. Create it in namespace default",
+            "EndpointSlice shop/s names a Service web, but only applies to its own namespace. Create the EndpointSlice in namespace default",
         ),
         (
             vec![of("default", "webber-1", "webber", four)],
@@ -484,7 +483,7 @@ fn a_service_of_another_class_without_address_names_the_field() {
     );
     let said = &status.message;
     assert!(
-        said.starts_with("its spec.loadBalancerClass is \"metallb\""),
+        said.starts_with("spec.loadBalancerClass is \"metallb\""),
         "{said}"
     );
 }
@@ -526,9 +525,9 @@ fn a_port_that_no_ready_endpoint_has_is_named_with_the_field_that_asks_for_it() 
     };
     let status = with(vec![unnamed]);
     assert!(
-        status
-            .message
-            .contains("none has an unnamed UDP port to match spec.ports[0]. Give the ports"),
+        status.message.contains(
+            "none has an unnamed UDP port to match spec.ports[0]. Use the same port name"
+        ),
         "{}",
         status.message
     );

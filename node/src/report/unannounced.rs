@@ -43,19 +43,19 @@ pub(super) fn why(about: &Unannounced<'_>) -> String {
     };
     match reason {
         Reason::AddressOwned => format!(
-            "{ip} belongs to {}. Take it out of {pool}{}",
-            about.owned.map_or_else(|| "somebody else".to_owned(), ToString::to_string),
+            "{ip} belongs to {}. Remove the IP from {pool}{}",
+            about.owned.map_or_else(|| "another host".to_owned(), ToString::to_string),
             match about.owned {
-                Some(Owner::Host(_)) => ", or give that host another address. If it is a router that answers for every address, start the nodes \
-                     with --no-probes",
+                Some(Owner::Host(_)) => ", or change that host's IP. If the host is a router that answers for every IP (proxy ARP), start \
+                                         the agents with --no-probes",
                 _ => "",
             }
         ),
         Reason::AddressUnchecked => {
-            "it is checking whether a host on the network has the address, which takes 150 ms unless its probes have to wait".to_owned()
+            "the agent is probing the LAN for an IP conflict, which takes 150 ms unless probes are queued".to_owned()
         }
         Reason::NoAdvertisement if !about.unreadable.is_empty() => format!(
-            "no L2Advertisement in force selects {pool}. Correct {}, which cannot be read: the problems name the field",
+            "no valid L2Advertisement selects {pool}. Fix {}, which cannot be read: the problem list shows the invalid field",
             about.unreadable.join(", ")
         ),
         Reason::NoAdvertisement if about.advertised.is_some_and(|a| !a.by.is_empty()) => format!(
@@ -76,7 +76,7 @@ pub(super) fn why(about: &Unannounced<'_>) -> String {
              `kubectl label node {node} node.kubernetes.io/exclude-from-external-load-balancers-`"
         ),
         Reason::NetworkUnavailable => {
-            "its Node has the condition NetworkUnavailable. Check the network plugin of the node".to_owned()
+            "the Node has the condition NetworkUnavailable. Check the node's CNI plugin".to_owned()
         }
         Reason::NodeLeaving => {
             format!("the Node is being deleted, has the taint node.kubernetes.io/out-of-service, or does not exist. If the node is healthy \
@@ -87,29 +87,29 @@ pub(super) fn why(about: &Unannounced<'_>) -> String {
              status there. Otherwise check the pods of the Service".to_owned()
         }
         Reason::NotProgrammed => {
-            "the address is not in the kernel yet. If this lasts, see the problems of this node".to_owned()
+            "the VIP is not programmed yet. If this persists, check the node's problems".to_owned()
         }
         Reason::NoInterface => match about.advertised.map(|a| &a.on) {
             Some(on) if !on.is_empty() => format!(
-                "spec.interfaces of {} names {}, but none of these interfaces of this node is up and on the LAN of {ip}. Name one that is, or \
-                 check the addresses of the interfaces and their ports on the switch",
+                "spec.interfaces of {} names {}, but none of these interfaces of this node is up and on the LAN of {ip}. List an interface \
+                 on that LAN, or check the interfaces' IPs and switch ports",
                 advertisements(about),
                 on.join(", ")
             ),
             _ => format!(
-                "no interface that is up has an address in the subnet of {ip} or hears a member that has, or that interface is cut off \
-                 from its LAN. Check the carrier and the addresses of the interfaces, and the range of {pool}"
+                "no interface that is up has an address in the subnet of {ip} or reaches a member in that subnet, or the interface is \
+                 disconnected from its LAN. Check the interfaces' carrier and IPs, and the range of {pool}"
             ),
         },
         Reason::MemberUnheard => {
-            "another member, which it cannot hear, announces it. Open the UDP port of the members between the nodes, and give all of them the same key"
+            "another member announces the VIP, but is unreachable. Open the members' UDP port between the nodes, and use the same key on all nodes"
                 .to_owned()
         }
         Reason::NotSettled => {
-            "it has not heard from the other members yet. If this lasts, check that the UDP port of the members is open between the nodes".to_owned()
+            "the other members have not responded yet. If this persists, check that the members' UDP port is open between the nodes".to_owned()
         }
         Reason::NoOwner => {
-            "it may announce the address, and waits until the elected member assigns the address to a node".to_owned()
+            "the node is eligible, and is waiting for the leader to choose the VIP's owner".to_owned()
         }
         other => format!("{other}"),
     }

@@ -14,20 +14,21 @@ pub fn why(ip: IpAddr, node: &str, route: &RouteStatus) -> Option<String> {
     Some(match route.reason()? {
         Basic(Reason::NodeNotSelected) => "spec.nodeSelectors of the BGPAdvertisements selects other nodes".to_owned(),
         Basic(Reason::NoPeer) => {
-            "it has no BGPPeer that the BGPAdvertisements name. Check spec.peers of these, spec.nodeSelectors of the peers, and the problems".to_owned()
+            "the node has no BGPPeer that the BGPAdvertisements select. Check the advertisements' spec.peers, the peers' \
+             spec.nodeSelectors, and the reported problems".to_owned()
         }
         Basic(Reason::NoPeerOfFamily) => {
             let family = Family::of(ip);
             format!("a BGPPeer gets only routes of its own family. Add one with an {family} address, or set spec.dualStackAddressFamily")
         }
-        Basic(Reason::PeerDown) => format!("its BGP session with {} is down, or lacks this IP family", route.peers.join(" or ")),
-        Basic(Reason::NodeDraining) => "it is being drained, and other nodes announce the address".to_owned(),
+        Basic(Reason::PeerDown) => format!("its BGP session with {} is down, or does not carry this IP family", route.peers.join(" or ")),
+        Basic(Reason::NodeDraining) => "the node is being drained, and other nodes announce the VIP".to_owned(),
         // Older agents report `EndpointElsewhere` instead of `BetterNode`.
         BetterNode | Basic(Reason::EndpointElsewhere) => {
-            "other nodes serve it better and announce it: this one does not reach the endpoints, has only terminating ones, lacks those of a Service \
-             that shares the address, or has lost a LAN".to_owned()
+            "better-placed nodes announce the VIP: this node cannot reach the endpoints, has only terminating endpoints, has none for a \
+             Service that shares the VIP, or has lost a LAN".to_owned()
         }
-        Basic(Reason::NoEndpoints) => "the Service has no endpoint that serves, so its route is withdrawn".to_owned(),
+        Basic(Reason::NoEndpoints) => "the Service has no serving endpoint, so its route is withdrawn".to_owned(),
         Basic(reason) => unannounced::why(&Unannounced { ip, pool: None, node, reason, owned: None, advertised: None, unreadable: &[] }),
     })
 }
@@ -53,7 +54,7 @@ mod tests {
             let route: RouteStatus = serde_json::from_str(&json).unwrap();
             assert_eq!(route.reason().unwrap().to_string(), reason);
             let why = why([192, 0, 2, 1].into(), "a", &route).unwrap();
-            assert!(why.starts_with("other nodes serve it better"), "{why}");
+            assert!(why.starts_with("better-placed nodes"), "{why}");
         }
     }
 }

@@ -138,8 +138,8 @@ impl StatusCollector {
     fn lacks_key(&self, members: usize) -> Option<Problem> {
         (!self.has_key && members > 1).then(|| {
             let text = format!(
-                "there are {members} members now, and this node was started without a key, so it cannot talk to the others and announces \
-                 addresses that they announce too: give every node the same --key-file and restart this one"
+                "there are {members} members now, but this node was started without a key, so it cannot communicate with the others and \
+                 announces the same VIPs as they do: give every node the same --key-file and restart this agent"
             );
             Problem::new(Subject::part(Part::Speaker), Cause::reported(kinds::NO_KEY, text)).field("--key-file")
         })

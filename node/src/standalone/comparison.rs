@@ -91,7 +91,11 @@ impl Peer {
     }
 
     fn problem(&self, name: &Name, own: &[Bucket]) -> Option<Problem> {
-        let kinds = ["it lacks", "only it has", "it has another version of"];
+        let kinds = [
+            "that node is missing",
+            "only that node has",
+            "that node has a different version of",
+        ];
         let kinds = kinds.into_iter().zip(self.differences(own));
         let parts = kinds.filter(|(_, all)| !all.is_empty());
         let parts = Vec::from_iter(parts.map(|(kind, all)| format!("{kind} {}", some_of(all))));

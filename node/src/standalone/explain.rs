@@ -11,18 +11,18 @@ pub(super) fn not_agreed(can_agree: (bool, bool)) -> (Reason, &'static str) {
     match can_agree {
         (true, true) => (
             Reason::NotSettled,
-            "the members have not agreed on its addresses yet. If this lasts, see Problems in `ferrolb status`",
+            "the members have not agreed on the Service's IPs yet. If this persists, see Problems in `ferrolb status`",
         ),
         (true, false) => (
             Reason::NoMajority,
-            "no majority of the members can save assignments, so nothing new is allocated. Run `ferrolb status` on each node: \
-                     under Problems it says what is wrong with its state folder",
+            "no majority of the members can save assignments, so no new IPs are allocated. Run `ferrolb status` on each node, and look \
+             under Problems for a state directory error",
         ),
         (false, _) => (
             Reason::NoMajority,
-            "this node does not hear more than half of the members, so nothing new is allocated. Start the missing nodes. If all run, \
-                     `ferrolb status` says under Problems why they do not hear each other. Only nodes that no longer exist may be \
-                     removed from --member or from the Node objects",
+            "this node cannot reach a majority of the members, so no new IPs are allocated. Start the missing nodes. If all are running, \
+             `ferrolb status` shows under Problems why they cannot communicate. Only nodes that no longer exist may be removed from \
+             --member or from the Node objects",
         ),
     }
 }

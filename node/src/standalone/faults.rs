@@ -29,11 +29,11 @@ impl Faults {
         let (folder, cause, remedy) = why.parts();
         let subject = Subject::Part {
             part: Part::Agreement,
-            of: format!("State folder {}", folder.display()),
+            of: format!("State directory {}", folder.display()),
         };
         let text = format!(
-            "assignments cannot be saved ({cause}): this node takes part in no new assignments and lets another node \
-                 allocate; addresses that were agreed before stay in force. {remedy}; this node tries again every second"
+            "assignments cannot be saved ({cause}): this node takes part in no new assignments and lets another node allocate; existing \
+             assignments remain valid. {remedy}; this node retries every second"
         );
         let problem = Problem::new(subject, Cause::reported(kinds::CANNOT_SAVE, text));
         if self.unsaved.as_ref() != Some(&problem) {
@@ -54,8 +54,9 @@ impl Faults {
         let known = self.jumped.get(&from).map(|(problem, _)| problem.clone());
         let problem = known.unwrap_or_else(|| {
             let text = format!(
-                    "it reported round {round}, which is impossibly high: the message is refused, and this node does not follow it until \
-                     it reports a valid one. Stop it, find out who else has the key, and start it again without its file assignments.json"
+                    "the node reported round {round}, which is impossibly high: the message was rejected, and the node is not accepted as \
+                     leader until it reports a valid round. Stop its agent, find out who else has the key, and restart the agent without \
+                     its assignments.json"
             );
             let problem = Problem::new(node(&from), Cause::reported(kinds::LEAP, text));
             warn!("{problem}");
@@ -76,7 +77,7 @@ impl Faults {
             warn!("{}", cannot_write(name));
         }
         for name in self.yielding.iter().filter(|n| !yielding.contains(n)) {
-            info!("Node {name}: it can save assignments again");
+            info!("Node {name} can save assignments again");
         }
         self.yielding = yielding.into_iter().cloned().collect();
     }
@@ -89,8 +90,8 @@ impl Faults {
 }
 
 fn cannot_write(name: &Name) -> Problem {
-    let text = "it cannot save assignments, so another node allocates addresses; `ferrolb status` on that node shows the cause and what \
-                to do";
+    let text = "the node cannot save assignments, so another node allocates IPs; `ferrolb status` on the affected node shows the cause and \
+                the fix";
     let text = text.to_owned();
     Problem::new(node(name), Cause::reported(kinds::CANNOT_SAVE, text))
 }

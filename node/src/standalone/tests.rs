@@ -309,7 +309,7 @@ fn a_disk_that_takes_nothing_is_a_problem_until_it_takes_something() {
     let mut node = Standalone::new("a", 1, settings(), full).unwrap();
     node.source(batch(MANIFESTS), now);
     assert!(node.view(alone(), now).proxy.is_none());
-    let said = said_of(&node, "State folder memory");
+    let said = said_of(&node, "State directory memory");
     assert!(
         said.len() == 1 && said[0].contains("no storage space"),
         "{said:?}"
@@ -343,7 +343,7 @@ fn a_disk_that_does_not_answer_is_a_problem_too() {
         now += Duration::from_millis(100);
         node.tick(now);
     }
-    let said = said_of(&node, "State folder memory");
+    let said = said_of(&node, "State directory memory");
     assert!(
         said.len() == 1 && said[0].contains("has not answered"),
         "{said:?}"

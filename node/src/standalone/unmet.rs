@@ -38,8 +38,8 @@ fn node_port(
     let is_chosen = wanted.is_some_and(|a| a.node_ports.iter().any(|chosen| chosen.is_of(port)));
     let text = match port.node_port {
         Some(number) => taken(number, allocator)?,
-        None if is_chosen => "is missing, and the members have not agreed on one. If this lasts, they lack a majority, or the one that \
-                              allocates is of an earlier version: upgrade it, or write a port from 30000 to 32767"
+        None if is_chosen => "is missing, and the members have not agreed on one. If this persists, there is no majority, or the leader \
+                              runs an earlier version: upgrade the leader, or set a port from 30000 to 32767"
             .to_owned(),
         None => "is missing, and all ports from 30000 to 32767 are in use: remove some from other Services".to_owned(),
     };
@@ -54,7 +54,7 @@ fn health_check_port(written: &Service, allocator: &Allocator) -> Option<(String
 fn taken(number: u16, allocator: &Allocator) -> Option<String> {
     let holder = allocator.node_port_holder(number)?;
     Some(format!(
-        "{number} was chosen for Service {holder}, which keeps it: name another port, or write another nodePort in that Service"
+        "{number} is already allocated to Service {holder}: choose another port, or set a different nodePort in that Service"
     ))
 }
 
@@ -67,10 +67,10 @@ fn address(written: &Service, shown: &Service, state: &State) -> Option<(String,
     }
     let lost = written.vips().find(|ip| !has.contains(ip))?;
     let (why, cure) = match state.pools().containing(lost) {
-        None => ("it is in no pool", "add it to one and ask for it"),
+        None => ("it is in no pool", "add the IP to a pool and request it"),
         Some(_) => (
-            "the Service already had an address, or could not have this one",
-            "ask for it",
+            "the Service already had a load-balancer IP, or could not be assigned this one",
+            "request the IP",
         ),
     };
     let has: Vec<String> = has.iter().map(ToString::to_string).collect();

@@ -54,7 +54,7 @@ impl Background {
     }
 
     fn lost(&self) -> StoreError {
-        let source = io::Error::other("the thread that writes has ended");
+        let source = io::Error::other("the writer thread has exited");
         StoreError::io(self.store.folder(), source)
     }
 }

@@ -44,8 +44,8 @@ pub(super) async fn throttle(thread: &'static str) {
         match schedule(libc::SCHED_OTHER, 0) {
             Ok(()) => warn!(
                 thread,
-                "is so busy that other programs would have to wait, so it gives up real-time priority until it is calm again. \
-                 Look for a flood of ARP, of neighbour discovery, or of packets to the members' port"
+                "is busy enough to starve other processes, so it gives up real-time priority until the load drops. Check for a flood of \
+                 ARP, NDP or packets to the members' port"
             ),
             Err(error) => warn!(
                 thread,

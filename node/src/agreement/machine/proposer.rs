@@ -32,7 +32,7 @@ struct Term {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the table of assignments is too large to be agreed on")]
+#[error("the assignment table is too large to replicate")]
 pub(super) struct TooLarge;
 
 #[derive(Debug)]

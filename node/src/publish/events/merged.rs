@@ -72,7 +72,7 @@ impl Merged {
     /// The summary event for VIPs that this node has started to announce.
     pub(super) fn announcements(&self, me: &str) -> Event {
         let note = format!(
-            "announcing {} more addresses from node \"{me}\" with protocol \"layer2\", {}. `kubectl get servicel2statuses -A` lists all",
+            "announcing {} more VIPs from node \"{me}\" with protocol \"layer2\", {}. `kubectl get servicel2statuses -A` lists all",
             self.count,
             self.named()
         );

@@ -288,7 +288,7 @@ impl Reporter {
                     service: Some(key),
                     warning: false,
                     reason: Reason::Programmed.to_string(),
-                    note: "it is served again".to_owned(),
+                    note: "the Service is served again".to_owned(),
                 });
             } else if merged.count() > 0 || self.may() {
                 merged.add(&key, "");

@@ -211,7 +211,12 @@ fn the_log_has_one_line_for_each_cause_and_none_for_good_news() {
     let events = [
         event(Some("a"), true, "NoOwner", "nobody has it"),
         event(Some("b"), true, "NoEndpoints", "no pod is ready"),
-        event(Some("c"), false, "Programmed", "it is served again"),
+        event(
+            Some("c"),
+            false,
+            "Programmed",
+            "the Service is served again",
+        ),
         event(Some("d"), true, "NoOwner", "nobody has that"),
         event(None, true, "NoOwner", "9 more Services"),
     ];
@@ -254,7 +259,7 @@ fn five_hundred_addresses_that_move_and_come_back_leave_nothing_to_report_after_
     let last = reporter.report(&own, now);
     let single = last.len() - 1;
     let start = format!(
-        "announcing {} more addresses from node \"a\" with protocol \"layer2\", among them default/web-",
+        "announcing {} more VIPs from node \"a\" with protocol \"layer2\", among them default/web-",
         500 - single
     );
     assert!(last[single].note.starts_with(&start), "{last:?}");

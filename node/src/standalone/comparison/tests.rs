@@ -152,8 +152,8 @@ fn a_difference_that_lasts_is_reported_with_the_member_and_the_objects() {
     members.run(REPORT_DELAY - MOMENT);
     assert_eq!(members.problems("a"), [""; 0]);
     members.run(2 * MOMENT);
-    let expected = "Node b: its manifests differ from those of this node: it lacks Service default/db; only it has Service default/shop; \
-                    it has another version of Service default/web. Put the same manifests on every node";
+    let expected = "Node b: its manifests differ from those of this node: that node is missing Service default/db; only that node has Service default/shop; \
+                    that node has a different version of Service default/web. Put the same manifests on every node";
     assert_eq!(members.problems("a"), [expected]);
     assert_eq!(members.problems("b").len(), 2);
     let mut mended = objects(&usual);

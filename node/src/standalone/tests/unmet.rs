@@ -49,7 +49,7 @@ fn who_names_a_chosen_node_port_is_told_whose_it_is_until_it_is_free() {
         [Some(chosen), None]
     );
     let begin = format!(
-        "Service default/new: spec.ports[0].nodePort: {chosen} was chosen for Service default/web"
+        "Service default/new: spec.ports[0].nodePort: {chosen} is already allocated to Service default/web"
     );
     assert!(said(&node)[0].starts_with(&begin), "{:?}", said(&node));
     node.source(batch(&on_nodes("web", ", nodePort: 30080")), now);
