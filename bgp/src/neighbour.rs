@@ -95,7 +95,7 @@ fn has_session(sockets: &str, local: IpAddr, router: SocketAddr) -> bool {
 }
 
 /// An error message if another program has a BGP session with the router from `local`. Call it only while ferrolb has no such session.
-pub(crate) async fn rival(local: IpAddr, router: SocketAddr) -> Option<String> {
+pub(crate) async fn conflicting_session(local: IpAddr, router: SocketAddr) -> Option<String> {
     let sockets = tokio::fs::read_to_string(if local.is_ipv4() {
         "/proc/net/tcp"
     } else {
@@ -122,10 +122,18 @@ mod tests {
     async fn only_an_open_connection_with_the_router_is_a_rival() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let router = listener.local_addr().unwrap();
-        assert_eq!(rival(router.ip(), router).await, None);
+        assert_eq!(conflicting_session(router.ip(), router).await, None);
         let _session = TcpStream::connect(router).unwrap();
-        assert!(rival(router.ip(), router).await.unwrap().contains("Calico"));
-        assert_eq!(rival([127, 0, 0, 2].into(), router).await, None);
+        assert!(
+            conflicting_session(router.ip(), router)
+                .await
+                .unwrap()
+                .contains("Calico")
+        );
+        assert_eq!(
+            conflicting_session([127, 0, 0, 2].into(), router).await,
+            None
+        );
     }
 
     #[test]

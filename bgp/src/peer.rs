@@ -67,7 +67,7 @@ pub(crate) async fn run(mut wiring: Wiring) {
                 close(stream, session.output(Instant::now()), &mut buffer).await;
                 rival = match local {
                     Ok(local) if orders.end.is_none() => {
-                        neighbour::rival(local.ip(), wiring.id.0).await
+                        neighbour::conflicting_session(local.ip(), wiring.id.0).await
                     }
                     _ => None,
                 };
@@ -134,20 +134,20 @@ pub(crate) async fn run(mut wiring: Wiring) {
                 }
             }
             read = or_pending(read) => match read {
-                Ok(0) => lost(&mut session, ErrorKind::UnexpectedEof.into()),
+                Ok(0) => connection_failed(&mut session, ErrorKind::UnexpectedEof.into()),
                 Ok(bytes) => session.receive(buffer.get(..bytes).unwrap_or_default(), Instant::now()),
-                Err(error) => lost(&mut session, error),
+                Err(error) => connection_failed(&mut session, error),
             },
             written = or_pending(write) => match written {
                 Ok(bytes) => session.sent(bytes, Instant::now()),
-                Err(error) => lost(&mut session, error),
+                Err(error) => connection_failed(&mut session, error),
             },
             () = until(deadline) => session.tick(Instant::now()),
         }
     }
 }
 
-fn lost(session: &mut Session, error: std::io::Error) {
+fn connection_failed(session: &mut Session, error: std::io::Error) {
     let is_closed = matches!(
         error.kind(),
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe

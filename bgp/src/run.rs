@@ -148,7 +148,7 @@ pub async fn run(
 impl Speaker {
     fn step(&mut self, statuses: delta::Delta<PeerId, SessionStatus>) {
         let (inputs, is_complete) = self.wiring.inputs.take_all();
-        self.table.take_in(inputs, Instant::now());
+        self.table.apply_inputs(inputs, Instant::now());
         self.is_started |= is_complete;
         if !self.is_started {
             return;
@@ -164,7 +164,7 @@ impl Speaker {
         }
         for (id, status) in statuses {
             if let Some(status) = status {
-                self.hear(id, status);
+                self.record_status(id, status);
             }
         }
         let carries = |id: &PeerId, family: Family| {
@@ -268,7 +268,7 @@ impl Speaker {
         }
     }
 
-    fn hear(&mut self, id: PeerId, new: SessionStatus) {
+    fn record_status(&mut self, id: PeerId, new: SessionStatus) {
         let (Some(handle), Some(peer)) =
             (self.handles.get_mut(&id), self.table.sessions().get(&id))
         else {

@@ -262,7 +262,7 @@ impl State {
         if before != after && self.settings.service_cidrs.is_empty() {
             self.dirty.all |= before.iter().chain(after).any(in_pool);
         }
-        let concerned = places.iter().any(|place| self.pools.touches(place));
+        let concerned = places.iter().any(|place| self.pools.overlaps(place));
         self.dirty.waiting |= concerned;
         concerned
     }
@@ -321,21 +321,21 @@ impl State {
         };
         self.dirty.waiting |= places
             .iter()
-            .any(|p| self.pools.touches(p) || waited_for(p));
+            .any(|p| self.pools.overlaps(p) || waited_for(p));
         // A pool's warning names the pod CIDR instead of each pod in it.
         let is_named = |place: &&Place| match place {
             Place::Address(ip) => self.ownership.pod_range(*ip).is_none(),
             Place::Range(_) => true,
         };
         let mut named = places.iter().filter(is_named);
-        named.any(|place| self.pools.touches(place))
+        named.any(|place| self.pools.overlaps(place))
     }
 
     /// Marks Services as dirty after the nodes or hosts that use the IPs in `places` changed. Returns whether a pool is affected.
     fn owners_moved(&mut self, places: &[Place]) -> bool {
         // A Service may be requesting one of these IPs, as its VIP or ClusterIP.
         self.dirty.waiting |= !places.is_empty();
-        let concerned = places.iter().any(|place| self.pools.touches(place));
+        let concerned = places.iter().any(|place| self.pools.overlaps(place));
         self.dirty.all |= concerned;
         concerned
     }
@@ -415,7 +415,7 @@ impl State {
     }
 
     /// The cause and fix if `pool` is defined but not active.
-    pub(crate) fn why_not(&self, pool: &str) -> Option<String> {
+    pub(crate) fn pool_unavailable_reason(&self, pool: &str) -> Option<String> {
         self.unreadable.why(pool).or_else(|| {
             let (kind, key) = &self
                 .definitions
@@ -427,7 +427,7 @@ impl State {
     }
 
     /// Whether a pool was refused or may be missing.
-    pub(crate) fn may_lack_pools(&self) -> bool {
+    pub(crate) fn may_be_missing_pools(&self) -> bool {
         self.refused > 0 || self.unreadable.may_have_assigned()
     }
 
@@ -536,7 +536,7 @@ impl State {
     }
 
     /// Marks an unchanged Service as dirty.
-    pub(crate) fn touch(&mut self, service: ObjectKey) {
+    pub(crate) fn mark_dirty(&mut self, service: ObjectKey) {
         self.dirty.services.insert(service);
     }
 

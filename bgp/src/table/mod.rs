@@ -52,7 +52,7 @@ pub(crate) struct Table {
     /// The reference count of each aggregate prefix: one per VIP, peer and advertisement.
     aggregates: BTreeMap<IpNet, usize>,
     /// Routes that may have changed since the last `take_changes`.
-    touched: BTreeSet<(PeerId, IpNet)>,
+    dirty_routes: BTreeSet<(PeerId, IpNet)>,
     /// VIPs whose route status may have changed since the last report.
     unreported: BTreeSet<IpAddr>,
     /// Routes for which two advertisements have different local preferences.
@@ -67,7 +67,7 @@ impl Table {
         }
     }
 
-    pub(crate) fn take_in(&mut self, inputs: Delta<InputKey, Input>, now: Instant) {
+    pub(crate) fn apply_inputs(&mut self, inputs: Delta<InputKey, Input>, now: Instant) {
         let mut is_all_stale = false;
         for (key, input) in inputs {
             match (key, input) {
@@ -124,7 +124,7 @@ impl Table {
         }
     }
 
-    /// When [`Table::take_in`] must be called even without input, because the drain time ends.
+    /// When [`Table::apply_inputs`] must be called even without input, because the drain time ends.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.drained_at.filter(|_| self.drain == Drain::Announced)
     }
@@ -160,7 +160,7 @@ impl Table {
 
     fn count(&mut self, claim: &Claim, is_new: bool) {
         let key = (claim.peer, claim.prefix);
-        self.touched.insert(key);
+        self.dirty_routes.insert(key);
         let claims = self.routes.entry(key).or_default();
         let (addresses, shares) = claims.entry(claim.advertisement).or_default();
         if is_new {
@@ -223,7 +223,7 @@ impl Table {
     /// The routes that may have changed since the last call.
     pub(crate) fn take_changes(&mut self) -> Changes {
         let (mut changes, mut known) = (Changes::new(), BTreeMap::new());
-        for key in std::mem::take(&mut self.touched) {
+        for key in std::mem::take(&mut self.dirty_routes) {
             let route = self.routes.get(&key).map(|claims| {
                 let shared = |(attributes, conflict)| (Arc::new(attributes), conflict);
                 known

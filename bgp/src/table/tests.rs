@@ -64,8 +64,8 @@ impl Routers {
     }
 
     /// Returns how many routes were looked at.
-    fn take_in(&mut self, inputs: Delta<InputKey, Input>) -> usize {
-        self.table.take_in(inputs, self.now);
+    fn apply_inputs(&mut self, inputs: Delta<InputKey, Input>) -> usize {
+        self.table.apply_inputs(inputs, self.now);
         let changes = self.table.take_changes().into_iter();
         let changes = changes.flat_map(|(peer, all)| {
             all.into_iter()
@@ -79,7 +79,7 @@ impl Routers {
     }
 
     fn configure(&mut self, node: NodeContext) {
-        self.take_in([(None, Some(Input::Node(node.into())))].into());
+        self.apply_inputs([(None, Some(Input::Node(node.into())))].into());
     }
 
     fn serve(&mut self, address: &str, share: Result<u32, Reason>) -> usize {
@@ -90,7 +90,7 @@ impl Routers {
             share,
             nodes: None,
         };
-        self.take_in(
+        self.apply_inputs(
             [(
                 Some(address.parse().unwrap()),
                 Some(Input::Address(candidate)),
@@ -129,7 +129,7 @@ fn a_route_exists_only_while_its_address_is_served_and_one_change_touches_one_ro
         routers.serve("198.51.100.0", Err(Reason::NoLocalEndpoint)),
         1
     );
-    routers.take_in([(Some([198, 51, 100, 1].into()), None)].into());
+    routers.apply_inputs([(Some([198, 51, 100, 1].into()), None)].into());
     assert_eq!(
         (routers.listed().len(), &*routers.listed()[0]),
         (48, "192.0.2.1 198.51.100.2/32")
@@ -270,7 +270,7 @@ fn a_drain_warns_then_withdraws_what_another_node_announces() {
     assert_eq!(routers.listed(), warned);
     assert_eq!(routers.table.deadline(), Some(routers.now + DRAIN_TIME));
     routers.now += DRAIN_TIME;
-    routers.take_in(Delta::new());
+    routers.apply_inputs(Delta::new());
     assert_eq!(
         (
             routers.listed().len(),

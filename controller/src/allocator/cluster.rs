@@ -90,7 +90,8 @@ impl ClusterIps {
             }
         }
         let waiting = all.iter().filter(|(_, granted)| granted.problem.is_some());
-        let circle = self.circle(waiting.map(|(service, _)| *service).collect(), exclusions);
+        let circle =
+            self.find_swap_cycles(waiting.map(|(service, _)| *service).collect(), exclusions);
         for (service, granted) in all.iter_mut().filter(|(s, _)| circle.contains(&s.key)) {
             self.remove(&granted.ips, &service.key);
             granted.ips.clear();
@@ -168,7 +169,7 @@ impl ClusterIps {
     }
 
     /// Finds the Services in `circle` that request each other's ClusterIPs, and can therefore swap them in one step.
-    fn circle(
+    fn find_swap_cycles(
         &self,
         mut circle: Vec<&Service>,
         exclusions: &Exclusions<'_>,

@@ -211,7 +211,7 @@ impl Decision {
     }
 
     /// Assigns VIPs to the Service. Remove its old VIPs from `index` first.
-    pub(super) fn give(&mut self, (addresses, pool): Choice, index: &mut Index) {
+    pub(super) fn assign_vips(&mut self, (addresses, pool): Choice, index: &mut Index) {
         self.hold(&addresses, index);
         if let Some(request) = self.pending() {
             index.remove_wanted(request.addresses(), &self.service.key);
@@ -406,14 +406,14 @@ impl Decision {
                     )),
                 }
             }
-            Ok(request) if good && self.stays_despite(&request, state) => {
+            Ok(request) if good && self.keeps_vip_despite_annotation(&request, state) => {
                 let asked = list(request.addresses());
                 let text = format!(
                     "the Service requests {asked}, but this annotation does not change an assigned IP: remove the annotation, or use metallb.io/loadBalancerIPs"
                 );
                 Progress::Refused(Outcome::new(Reason::InvalidRequest, request.field, text))
             }
-            Ok(request) => match self.left_alone(&request, state) {
+            Ok(request) => match self.reason_to_keep_outside_pools(&request, state) {
                 Some(outcome) => Progress::Refused(outcome),
                 None => Progress::Pending(request, None),
             },
@@ -422,8 +422,8 @@ impl Decision {
 
     /// Whether the Service keeps a usable VIP although an annotation of kube-vip or Cilium asks for another. The annotation may be a
     /// leftover that MetalLB or an earlier version has ignored for years, while clients use the VIP.
-    fn stays_despite(&self, request: &Request, state: &State) -> bool {
-        let is_usable = |ip: &IpAddr| state.may_lack_pools() || !state.is_outside(*ip);
+    fn keeps_vip_despite_annotation(&self, request: &Request, state: &State) -> bool {
+        let is_usable = |ip: &IpAddr| state.may_be_missing_pools() || !state.is_outside(*ip);
         let is_lost = |ip: &IpAddr| is_usable(ip) && !request.addresses().contains(ip);
         REQUEST_FIELDS.contains(&request.field) && self.addresses.iter().any(is_lost)
     }
@@ -468,7 +468,7 @@ impl Decision {
 
     /// Why the Service keeps a VIP outside all pools: there is no pool, a pool is invalid, or the agents' pools differ. The VIP may come
     /// from a pool that an administrator is still correcting.
-    fn left_alone(&self, request: &Request, state: &State) -> Option<Outcome> {
+    fn reason_to_keep_outside_pools(&self, request: &Request, state: &State) -> Option<Outcome> {
         let pools = state.pools();
         let outside = self
             .addresses
@@ -480,7 +480,7 @@ impl Decision {
         if pools.is_empty() {
             return Some(Outcome::new(Reason::NoPool, "", state.no_pool()));
         }
-        let why = if state.may_lack_pools() {
+        let why = if state.may_be_missing_pools() {
             "A pool is refused or cannot be read: correct that pool"
         } else if state.are_pools_disputed() {
             "The Service keeps the IP until most members have the same pools: put the same manifests on every node"

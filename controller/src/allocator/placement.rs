@@ -81,7 +81,7 @@ impl<'a> Placement<'a> {
         let state = self.state;
         for decision in batch.values_mut().filter(|d| d.shows_addresses(state)) {
             if let Some(choice) = decision.search_shown(self.context()) {
-                decision.give(choice, self.index);
+                decision.assign_vips(choice, self.index);
                 // A PreferDualStack Service may still want a second VIP.
                 decision.evaluate(self.context());
             }
@@ -104,7 +104,7 @@ impl<'a> Placement<'a> {
                         .iter()
                         .any(|ip| !addresses.contains(ip));
                     self.index.remove(decision.addresses(), key);
-                    decision.give((addresses, pool), self.index);
+                    decision.assign_vips((addresses, pool), self.index);
                 }
             }
         }
@@ -150,7 +150,7 @@ impl<'a> Placement<'a> {
             if given.len() == circle.len() {
                 for (key, choice) in given {
                     if let Some(decision) = batch.get_mut(key) {
-                        decision.give(choice, self.index);
+                        decision.assign_vips(choice, self.index);
                     }
                 }
                 return true;

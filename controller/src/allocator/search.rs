@@ -63,7 +63,7 @@ impl<'a> Search<'a> {
             ));
         }
         match &self.request.source {
-            Source::Addresses(asked, pool) => self.exactly(asked, pool.as_deref()),
+            Source::Addresses(asked, pool) => self.choose_requested(asked, pool.as_deref()),
             Source::Pool(name) => {
                 let pool = self.named(name, self.context.state())?;
                 self.any_of(&[pool]).ok_or_else(|| {
@@ -93,7 +93,7 @@ impl<'a> Search<'a> {
                     let names: Vec<&str> = open.iter().map(|p| p.key.name()).collect();
                     let names = names.join(", ");
                     let owned = owned(&open, self.context);
-                    let broken = more(self.context.state().broken_pool());
+                    let broken = optional_sentence(self.context.state().broken_pool());
                     let text = format!(
                         "no IP is left for the Service in {names}{owned}: extend a pool{broken}"
                     );
@@ -117,7 +117,7 @@ impl<'a> Search<'a> {
             .collect();
         let choices = [&all[..]].into_iter().chain(all.chunks(1));
         let mut choices = choices.filter(|ips| self.request.families.fit(ips));
-        choices.find_map(|ips| self.exactly(ips, from).ok())
+        choices.find_map(|ips| self.choose_requested(ips, from).ok())
     }
 
     /// A `QuotaReached` outcome, if the Service's namespace has used up its quota in one of `pools`.
@@ -166,9 +166,12 @@ impl<'a> Search<'a> {
 
     fn named<'p>(&self, name: &str, state: &'p State) -> Result<&'p IpAddressPool, Outcome> {
         let Some(pool) = state.pools().get(name) else {
-            let text = match (state.why_not(name), &state.settings().pool_namespace) {
+            let text = match (
+                state.pool_unavailable_reason(name),
+                &state.settings().pool_namespace,
+            ) {
                 (Some(why), _) => format!("the Service requests pool {name}, but {why}"),
-                _ if let Some(near) = state.pools().like(name) => {
+                _ if let Some(near) = state.pools().closest_name(name) => {
                     format!(
                         "the Service requests pool {name}, which does not exist: did you mean {near}?"
                     )
@@ -197,7 +200,7 @@ impl<'a> Search<'a> {
         Ok(pool)
     }
 
-    fn exactly(&self, asked: &[IpAddr], from: Option<&str>) -> Result<Choice, Outcome> {
+    fn choose_requested(&self, asked: &[IpAddr], from: Option<&str>) -> Result<Choice, Outcome> {
         let pools = self.context.state().pools();
         let from = from
             .map(|name| self.named(name, self.context.state()))
@@ -231,7 +234,7 @@ impl<'a> Search<'a> {
                         "which no Service can use: request another IP".to_owned()
                     }
                     None => {
-                        let broken = more(self.context.state().broken_pool());
+                        let broken = optional_sentence(self.context.state().broken_pool());
                         format!("which is in no pool: add it to one, or request another IP{broken}")
                     }
                 };
@@ -285,7 +288,7 @@ impl<'a> Search<'a> {
                     );
                     return refuse(reason, text);
                 }
-                return refuse(reason, why(reason, holder));
+                return refuse(reason, sharing_conflict_text(reason, holder));
             }
             let namespace = self.service.key.namespace();
             if let Some(most) =
@@ -340,7 +343,7 @@ impl<'a> Search<'a> {
             let shared = |family: &Family| {
                 let mut all = self.context.index().shared_by(sharing.key);
                 all.find(|ip| {
-                    Family::of(*ip) == *family && self.exactly(&[*ip], Some(pool)).is_ok()
+                    Family::of(*ip) == *family && self.choose_requested(&[*ip], Some(pool)).is_ok()
                 })
             };
             let addresses: Option<Vec<IpAddr>> = families.iter().map(shared).collect();
@@ -396,7 +399,7 @@ impl<'a> Search<'a> {
 }
 
 /// Formats an optional sentence for appending to a message.
-fn more(sentence: Option<String>) -> String {
+fn optional_sentence(sentence: Option<String>) -> String {
     sentence.map_or_else(String::new, |sentence| format!(". {sentence}"))
 }
 
@@ -432,7 +435,7 @@ fn quota(pool: &IpAddressPool, most: u32, namespace: &str) -> String {
     format!("{has}: raise the pool's ferrolb.io/quota annotation, or delete a Service")
 }
 
-fn why(reason: Reason, holder: &ObjectKey) -> String {
+fn sharing_conflict_text(reason: Reason, holder: &ObjectKey) -> String {
     match reason {
         Reason::PortClash => format!(
             "where Service {holder} has the same port and protocol: change the port, or request another IP"

@@ -127,7 +127,7 @@ impl Writer for KubeWriter {
         let set = async |write: &Write| self.patch(Kind::Service, &write.key, patch(write)).await;
         let done = set(write).await;
         if done.as_ref().is_err_and(may_be_too_large) {
-            for less in lesser(write) {
+            for less in fallback_patches(write) {
                 if !set(&less).await.is_err_and(|e| may_be_too_large(&e)) {
                     break;
                 }
@@ -231,7 +231,7 @@ fn may_be_too_large(error: &kube::Error) -> bool {
 
 /// Fallbacks for a status patch that is too large: without the annotation, then with only the unchanged VIPs, then with no VIP. Otherwise a
 /// tenant could keep a reclaimed VIP by filling its Service to the size limit.
-fn lesser(write: &Write) -> impl Iterator<Item = Write> {
+fn fallback_patches(write: &Write) -> impl Iterator<Item = Write> {
     let mut steps = Vec::new();
     if !write.addresses.is_empty() && write.addresses != write.before {
         steps.push(write.addresses.clone());

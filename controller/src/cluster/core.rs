@@ -129,8 +129,9 @@ impl Core {
             );
             for duplicate in &adopted.duplicates {
                 let loser = self.state.services().get(&duplicate.loser);
-                events
-                    .extend(loser.map(|loser| loses(loser, duplicate.address, &duplicate.holder)));
+                events.extend(loser.map(|loser| {
+                    report_lost_duplicate(loser, duplicate.address, &duplicate.holder)
+                }));
             }
             self.strays = self.strays(&adopted.assignments);
             self.duplicates = DuplicateDetector::new(adopted.assignments.clone(), now);
@@ -138,7 +139,7 @@ impl Core {
             self.allocator.recall(&self.state.settings().recently_used);
         }
         for duplicate in &duplicates {
-            events.push(loses(
+            events.push(report_lost_duplicate(
                 &duplicate.loser,
                 duplicate.address,
                 &duplicate.holder,
@@ -147,12 +148,12 @@ impl Core {
                 self.allocator.observe(&duplicate.loser.key, None);
                 self.allocator
                     .observe(&older.key, shown(older, self.class()));
-                self.state.touch(duplicate.loser.key.clone());
+                self.state.mark_dirty(duplicate.loser.key.clone());
             }
         }
         let events = self.decide(events, now);
         for duplicate in duplicates {
-            self.queue.hurry(&duplicate.loser.key, now);
+            self.queue.expedite(&duplicate.loser.key, now);
         }
         events
     }
@@ -431,8 +432,8 @@ fn report(problems: &[Problem], before: &[Problem]) -> Vec<Event> {
 }
 
 /// Logs that `service` loses a duplicate VIP to `holder`, and returns the Kubernetes event.
-fn loses(service: &Service, address: IpAddr, holder: &str) -> Event {
-    let event = Event::doubled(service, address, holder);
+fn report_lost_duplicate(service: &Service, address: IpAddr, holder: &str) -> Event {
+    let event = Event::duplicate_lost(service, address, holder);
     warn!("Service {}: {}", event.object, event.note);
     event
 }

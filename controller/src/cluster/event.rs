@@ -106,7 +106,7 @@ impl Event {
     }
 
     /// The event for a Service that loses a duplicate VIP to `holder`.
-    pub(super) fn doubled(service: &Service, address: IpAddr, holder: &str) -> Self {
+    pub(super) fn duplicate_lost(service: &Service, address: IpAddr, holder: &str) -> Self {
         let note = format!(
             "the Service loses {address}, because {holder} has the same IP. To share the IP, give both the same annotation metallb.io/allow-shared-ip"
         );

@@ -31,7 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Creates the Secret with the agents' shared key, and recreates it whenever it is deleted. Never returns. Unstable.
 #[doc(hidden)]
 pub async fn maintain(client: &Client, namespace: &str, name: &str, problems: ProblemSlot) {
-    let mut keeper = Keeper {
+    let mut keeper = SecretReconciler {
         secrets: Api::namespaced(client.clone(), namespace),
         namespace,
         name,
@@ -40,7 +40,7 @@ pub async fn maintain(client: &Client, namespace: &str, name: &str, problems: Pr
     let mut last: Option<Failure> = None;
     let mut backoff = RETRY_BACKOFF;
     loop {
-        let pause = match keeper.look().await {
+        let pause = match keeper.ensure_secret().await {
             Ok(()) => {
                 last = None;
                 backoff.reset();
@@ -69,7 +69,7 @@ pub async fn maintain(client: &Client, namespace: &str, name: &str, problems: Pr
     }
 }
 
-struct Keeper<'a> {
+struct SecretReconciler<'a> {
     secrets: Api<Secret>,
     namespace: &'a str,
     name: &'a str,
@@ -77,9 +77,9 @@ struct Keeper<'a> {
     key: Option<Vec<u8>>,
 }
 
-impl Keeper<'_> {
+impl SecretReconciler<'_> {
     /// Creates the Secret if it does not exist, and compares its key with the known one.
-    async fn look(&mut self) -> Result<(), Failure> {
+    async fn ensure_secret(&mut self) -> Result<(), Failure> {
         let (namespace, name) = (self.namespace, self.name);
         let may = |verb: &str| format!("{verb} secrets in namespace {namespace}");
         match self.secrets.get(name).await {

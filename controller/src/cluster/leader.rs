@@ -340,7 +340,7 @@ impl<L: Leases> Candidate<L> {
             term.shorten(until);
         }
         self.signed_at = Some(began);
-        let signed = self.signed(lease, lasts);
+        let signed = self.claimed_lease(lease, lasts);
         // A conflict may come from this controller's own last request. The next read shows who has the Lease.
         self.written = Some(self.timing.in_time(self.leases.put(signed)).await?);
         Ok(Attempt::Held(until))
@@ -365,7 +365,7 @@ impl<L: Leases> Candidate<L> {
     }
 
     /// Returns `lease` with this controller as its holder and the current time as its renewal time.
-    fn signed(&self, lease: Lease, lasts: Duration) -> Lease {
+    fn claimed_lease(&self, lease: Lease, lasts: Duration) -> Lease {
         let now = MicroTime(Timestamp::now());
         let old = lease.spec.unwrap_or_default();
         let stays = old.holder_identity.as_ref() == Some(&self.me);

@@ -42,7 +42,7 @@ const UNDONE_WARNING_THRESHOLD: u32 = 3;
 #[derive(Debug, Default)]
 struct Entry {
     want: Option<Arc<Write>>,
-    flying: Option<Arc<Write>>,
+    in_flight: Option<Arc<Write>>,
     /// The last successful status write, and whether the watch has confirmed it.
     written: Option<(Arc<Write>, bool)>,
     /// Whether the last status write failed with a `resourceVersion` conflict.
@@ -60,7 +60,7 @@ struct Entry {
 pub(super) struct Queue {
     entries: BTreeMap<ObjectKey, Entry>,
     due: BTreeSet<(Instant, ObjectKey)>,
-    flying: usize,
+    in_flight: usize,
     /// The current status write errors, each with the Services that it affects.
     faults: Vec<(Refusal, BTreeSet<ObjectKey>)>,
 }
@@ -74,7 +74,7 @@ impl Queue {
         let entry = self.entries.entry(key.clone()).or_default();
         entry.gone = false;
         let known = entry.want.as_ref().is_some_and(|w| w.same(&write));
-        let decided = entry.flying.is_some() || known && entry.due.is_some();
+        let decided = entry.in_flight.is_some() || known && entry.due.is_some();
         let is_newer = entry
             .want
             .as_ref()
@@ -112,7 +112,7 @@ impl Queue {
     }
 
     /// Brings forward the write for a Service whose status has another Service's VIP.
-    pub(super) fn hurry(&mut self, key: &ObjectKey, now: Instant) {
+    pub(super) fn expedite(&mut self, key: &ObjectKey, now: Instant) {
         let due = self.entries.get(key).and_then(|entry| entry.due);
         self.at(key, due.map(|due| due.min(now + URGENT_RETRY_DELAY)));
     }
@@ -137,7 +137,7 @@ impl Queue {
         self.settled(key);
         if let Some(entry) = self.entries.get_mut(key) {
             entry.gone = true;
-            if entry.flying.is_none() {
+            if entry.in_flight.is_none() {
                 self.entries.remove(key);
             }
         }
@@ -145,15 +145,15 @@ impl Queue {
 
     /// Marks the next due status write as in flight, and returns it.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
-        while self.flying < MAX_CONCURRENT_WRITES {
+        while self.in_flight < MAX_CONCURRENT_WRITES {
             let (_, key) = self.due.first().filter(|(at, _)| *at <= now).cloned()?;
             self.at(&key, None);
             if let Some(entry) = self.entries.get_mut(&key)
                 && let Some(write) = &entry.want
             {
-                entry.flying = Some(Arc::clone(write));
+                entry.in_flight = Some(Arc::clone(write));
                 entry.outdated = false;
-                self.flying += 1;
+                self.in_flight += 1;
                 return Some(Write {
                     version: write.version.filter(|_| entry.conflicts < MAX_CONFLICTS),
                     ..Write::clone(write)
@@ -166,7 +166,7 @@ impl Queue {
     /// When the next status write is due. `None` if none is queued or too many are in flight.
     pub(super) fn due(&self) -> Option<Instant> {
         let first = self.due.first().map(|(at, _)| *at);
-        first.filter(|_| self.flying < MAX_CONCURRENT_WRITES)
+        first.filter(|_| self.in_flight < MAX_CONCURRENT_WRITES)
     }
 
     /// Records a status write's result and schedules any retry, with `chance` as jitter. Returns the write if it succeeded.
@@ -178,8 +178,8 @@ impl Queue {
         chance: u64,
     ) -> Option<Arc<Write>> {
         let entry = self.entries.get_mut(key)?;
-        let write = entry.flying.take()?;
-        self.flying -= 1;
+        let write = entry.in_flight.take()?;
+        self.in_flight -= 1;
         let same = entry.want.as_ref().map(|w| w.same(&write));
         let is_newer = entry
             .want
@@ -272,7 +272,7 @@ impl Queue {
 
     /// The numbers of status writes that are (in flight, queued).
     pub(super) fn left(&self) -> (usize, usize) {
-        (self.flying, self.due.len())
+        (self.in_flight, self.due.len())
     }
 
     /// Whether nothing is in progress or planned, apart from checks on writes that the watch has not shown yet.
@@ -282,7 +282,7 @@ impl Queue {
             let seen = e.written.as_ref().zip(e.want.as_ref());
             e.want.is_some() && !seen.is_some_and(|((w, _), want)| w.same(want))
         };
-        self.flying == 0 && !self.entries.values().any(waits)
+        self.in_flight == 0 && !self.entries.values().any(waits)
     }
 }
 

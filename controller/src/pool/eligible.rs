@@ -39,11 +39,11 @@ impl Namespaces {
 
 /// Whether a namespace selector uses only the namespace name label.
 pub(super) fn by_name(selector: &LabelSelector) -> bool {
-    asks_only_for(selector, NAME_LABEL)
+    uses_only_label(selector, NAME_LABEL)
 }
 
 /// Whether `selector` uses no label key other than `label`.
-pub(super) fn asks_only_for(selector: &LabelSelector, label: &str) -> bool {
+pub(super) fn uses_only_label(selector: &LabelSelector, label: &str) -> bool {
     let expressions = selector.match_expressions.iter().map(|r| &r.key);
     let mut asked = selector.match_labels.keys().chain(expressions);
     asked.all(|asked| asked == label)

@@ -89,7 +89,7 @@ impl Pools {
     }
 
     /// The name of the pool that a misspelt name most likely means.
-    pub(crate) fn like(&self, name: &str) -> Option<&str> {
+    pub(crate) fn closest_name(&self, name: &str) -> Option<&str> {
         let known: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
         nearest(name, &known)
     }
@@ -157,7 +157,7 @@ impl Pools {
     }
 
     /// Whether any pool overlaps the IP or CIDR in `place`.
-    pub(crate) fn touches(&self, place: &Place) -> bool {
+    pub(crate) fn overlaps(&self, place: &Place) -> bool {
         let (first, last) = match place {
             Place::Address(ip) => (*ip, *ip),
             Place::Range(net) => (net.network(), net.broadcast()),

@@ -14,7 +14,7 @@ use ferrolb_api::quote::quoted;
 
 use super::Pools;
 use super::definition::Definition;
-use super::eligible::{asks_only_for, by_name};
+use super::eligible::{by_name, uses_only_label};
 
 /// The hostname label, which is the only label of a node without a Node object.
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -68,7 +68,7 @@ pub(crate) fn without_namespaces(pools: &Pools) -> impl Iterator<Item = Problem>
 
 /// The warning about an advertisement that selects nodes by label, if there is no Node object.
 pub(crate) fn without_nodes(advertisement: &L2Advertisement) -> Option<Problem> {
-    let unknown = |selector: &LabelSelector| !asks_only_for(selector, HOSTNAME);
+    let unknown = |selector: &LabelSelector| !uses_only_label(selector, HOSTNAME);
     let required = advertisement.node_selectors.iter().position(unknown);
     let mut preferred = advertisement.preferred_nodes.iter();
     let preferred = preferred.position(|p| unknown(&p.preference));
@@ -94,7 +94,7 @@ pub(crate) fn unknown_pools(
     let absent = named.filter(|(_, name)| pools.get(name).is_none());
     absent.map(|(i, name)| {
         let refused = pools.is_refused(name);
-        let text = match pools.like(name) {
+        let text = match pools.closest_name(name) {
             _ if refused => format!("pool {} is refused, so it is not announced", quoted(name)),
             Some(near) => format!("there is no pool {}: did you mean {near}?", quoted(name)),
             None => format!(

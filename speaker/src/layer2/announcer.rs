@@ -20,7 +20,7 @@ use super::hello::OwnSteering;
 use super::hello::{Hellos, Topology};
 use super::lan::{Impact, Lan};
 use super::link::choose::without_carrier;
-use super::liveness::{Liveness, asked_for, check_reception, has_carrier};
+use super::liveness::{Liveness, check_reception, handle_owner_check, has_carrier};
 use super::responder::Responder;
 use super::strict_arp::StrictArpCheck;
 use crate::clock;
@@ -130,15 +130,15 @@ impl Layer2 {
             match member {
                 _ if self.lan.links().owns(mac) => {
                     if frame.is_question() {
-                        self.hellos.own_question(interface, mac);
+                        self.hellos.record_own_request(interface, mac);
                     }
                     return [None, None];
                 }
                 // A switch may answer ARP in a member's name.
                 Some(member) if self.hellos.sends_hellos(interface, member) => {}
-                Some(member) => answered = self.liveness.member_spoke(member, address),
+                Some(member) => answered = self.liveness.handle_member_claim(member, address),
                 None if cx.state.has(address) => {}
-                None => self.hellos.station_heard((address, interface), now),
+                None => self.hellos.record_station((address, interface), now),
             }
             if frame.is_answer() && !cx.state.has(address) {
                 self.last_answer = now;
@@ -182,11 +182,12 @@ impl Layer2 {
         }
         let answered = heard
             .announces
-            .and_then(|address| self.liveness.member_spoke(&heard.member, address));
+            .and_then(|address| self.liveness.handle_member_claim(&heard.member, address));
         let traffic = self
             .liveness
             .received(interface, &self.lan, cx.ownership, now);
-        let asked = || asked_for(heard.asks_for?, &self.lan, &self.responder, cx.ownership);
+        let asked =
+            || handle_owner_check(heard.asks_for?, &self.lan, &self.responder, cx.ownership);
         let evidence = [traffic.or_else(asked), answered];
         Some((heard.member, evidence))
     }
@@ -233,7 +234,7 @@ impl Layer2 {
     /// Probes the gateways and recently seen hosts. A reply advances [`Self::last_answer`].
     pub(crate) fn probe_hosts(&mut self, now: Duration) {
         for interface in self.lan.open_interfaces() {
-            self.hellos.ask_hosts(interface, &mut self.lan, now);
+            self.hellos.probe_hosts(interface, &mut self.lan, now);
         }
     }
 
@@ -301,7 +302,7 @@ impl Layer2 {
             .claims()
             .filter(|(_, mac)| !self.lan.links().owns(*mac) && !is_cached(*mac));
         let yielded = foreign.filter(|&(address, mac)| {
-            let gives_way = self.hellos.gives_way_to(interface, mac);
+            let gives_way = self.hellos.yields_to(interface, mac);
             self.responder
                 .claimed((address, interface), mac, gives_way, now, cx)
         });

@@ -21,12 +21,12 @@ pub(crate) struct Diff {
 
 pub(crate) fn diff(old: &Announced, new: &Announced) -> Diff {
     Diff {
-        start: less(new, old),
-        stop: less(old, new),
+        start: difference(new, old),
+        stop: difference(old, new),
     }
 }
 
-fn less(from: &Announced, minus: &Announced) -> Announced {
+fn difference(from: &Announced, minus: &Announced) -> Announced {
     let none = Interfaces::default();
     from.iter()
         .map(|(a, interfaces)| (*a, &**interfaces - minus.get(a).unwrap_or(&none)))

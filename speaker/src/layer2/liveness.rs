@@ -41,7 +41,11 @@ impl Liveness {
     }
 
     /// Handles a member's claim to a VIP. The claim proves the member alive if it answers a pending owner check.
-    pub(super) fn member_spoke(&mut self, member: &NodeName, address: IpAddr) -> Option<Evidence> {
+    pub(super) fn handle_member_claim(
+        &mut self,
+        member: &NodeName,
+        address: IpAddr,
+    ) -> Option<Evidence> {
         self.asked.get(&address).filter(|asked| *asked == member)?;
         self.asked.remove(&address).map(Evidence::OwnerAnswered)
     }
@@ -57,7 +61,7 @@ impl Liveness {
         now: Duration,
     ) {
         for &interface in interfaces {
-            if !hellos.ask_owner(member, (address, interface), lan, ownership.keys(), now) {
+            if !hellos.probe_owner(member, (address, interface), lan, ownership.keys(), now) {
                 lan.probe(interface, address);
             }
         }
@@ -80,13 +84,13 @@ pub(super) fn check_reception(
         return goes_on.then_some(Evidence::Traffic);
     }
     let interface = members_interface(lan, ownership);
-    let asked = interface.is_some_and(|interface| hellos.ask_hosts(interface, lan, now));
+    let asked = interface.is_some_and(|interface| hellos.probe_hosts(interface, lan, now));
     (!asked).then_some(Evidence::NoStation)
 }
 
 /// Handles a member's check of a VIP that this node announces. Returns traffic evidence if the VIP is not on the interface for member
 /// traffic: this node still receives on the VIP's LAN, and only the members' switch may have failed.
-pub(super) fn asked_for(
+pub(super) fn handle_owner_check(
     address: IpAddr,
     lan: &Lan,
     responder: &Responder,

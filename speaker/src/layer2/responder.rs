@@ -98,7 +98,7 @@ impl Responder {
         let unchecked = addresses
             .iter()
             .copied()
-            .filter(|a| !inputs.probes.asks(*a));
+            .filter(|a| !inputs.probes.is_probing(*a));
         let unchecked = unchecked.filter(|a| self.ineligible(*a) == Some(Reason::AddressUnchecked));
         let probes = unchecked.filter_map(|a| Some((a, permitted(cx.state, inputs, a).ok()?)));
         let (probes, own) = (probes.collect(), cx.ownership.members().own_address());
@@ -170,7 +170,7 @@ impl Responder {
             let binding = (address, interface);
             let is_its_lan = match desired {
                 Ok(on) => on.contains(&interface),
-                Err(Reason::MemberUnheard) => self.detection.probes().asks_on(binding),
+                Err(Reason::MemberUnheard) => self.detection.probes().is_probing_on(binding),
                 Err(_) => false,
             };
             if is_its_lan && self.detection.compare_with(mac, binding, cx.ownership, now) {

@@ -103,7 +103,7 @@ impl Prober {
     pub(crate) fn resample(&mut self, state: &State, now: Duration) {
         let is_due = |(at, version)| {
             // Pods that have just gone silent may have been deleted.
-            let is_urgent = || now >= at + MIN_SAMPLE_INTERVAL / 10 && self.table.doubts_pods();
+            let is_urgent = || now >= at + MIN_SAMPLE_INTERVAL / 10 && self.table.suspects_pods();
             version != state.version() && (now >= at + MIN_SAMPLE_INTERVAL || is_urgent())
         };
         if self.sampled.is_none_or(is_due) {
@@ -127,7 +127,7 @@ impl Prober {
             ownership.renew_ping_identifier();
         }
         let has_stepped = self.table.step(now, |name, probe| {
-            if !ownership.may_ask(probe.node_ip) {
+            if !ownership.may_probe(probe.node_ip) {
                 return false;
             }
             if probe.pings_agent {

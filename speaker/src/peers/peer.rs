@@ -221,13 +221,15 @@ impl Row {
     }
 
     /// Whether the node's pods are silent and about to be declared failed.
-    pub(super) fn doubts_pods(&self) -> bool {
-        self.pods.is_accused() && !self.pods.is_failing() && self.lost_pings <= MAX_LOST_PROBES
+    pub(super) fn suspects_pods(&self) -> bool {
+        self.pods.is_silence_corroborated()
+            && !self.pods.is_failing()
+            && self.lost_pings <= MAX_LOST_PROBES
     }
 
     /// Whether the node or its pods may soon be declared silent, so that the next probe cannot wait for a heartbeat.
     pub(super) fn is_urgent(&self) -> bool {
-        !self.is_silent && (self.lost_probes > 0 || self.pods.is_overdue() || self.doubts_pods())
+        !self.is_silent && (self.lost_probes > 0 || self.pods.is_overdue() || self.suspects_pods())
     }
 
     /// When the next probe is due. `round` is the interval for pods that reply.

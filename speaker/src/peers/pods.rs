@@ -71,7 +71,7 @@ impl Pods {
 
     /// Counts a ping sent to a pod. `does_icmp_work`: the pods' node answers pings, so no host firewall is dropping all ICMP.
     pub(super) fn pinged(&mut self, does_icmp_work: bool) {
-        if self.is_accused() && does_icmp_work {
+        if self.is_silence_corroborated() && does_icmp_work {
             self.confirmed_losses = self.confirmed_losses.saturating_add(1);
         }
         self.unanswered += usize::from(!self.samples.is_empty());
@@ -112,7 +112,7 @@ impl Pods {
     }
 
     /// Whether the pods are silent, and other evidence rules out a NetworkPolicy as the cause.
-    pub(super) fn is_accused(&self) -> bool {
+    pub(super) fn is_silence_corroborated(&self) -> bool {
         self.is_missed() && self.opinion != SecondOpinion::None
     }
 

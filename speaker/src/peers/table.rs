@@ -49,7 +49,7 @@ pub(crate) struct PeerTable {
     last_step: Duration,
     /// No probe is sent before this time, because the last step sent as many as it may.
     paused_until: Duration,
-    has_news: bool,
+    has_changes: bool,
     needs_new_flow: bool,
 }
 
@@ -73,7 +73,7 @@ impl PeerTable {
             next_lan_probe: Duration::ZERO,
             last_step: Duration::ZERO,
             paused_until: Duration::ZERO,
-            has_news: false,
+            has_changes: false,
             needs_new_flow: false,
         }
     }
@@ -97,7 +97,7 @@ impl PeerTable {
             }
             self.rows.insert(name, row);
         }
-        self.has_news = true;
+        self.has_changes = true;
     }
 
     pub(super) fn record(&mut self, input: Input<'_>, now: Duration) {
@@ -130,7 +130,7 @@ impl PeerTable {
                 self.paths.insert(name, true);
             }
         }
-        self.has_news = true;
+        self.has_changes = true;
     }
 
     fn set_reports(&mut self, reports: &Reports, now: Duration) {
@@ -194,7 +194,7 @@ impl PeerTable {
         self.last_step = now;
         let is_due = |row: &Row| row.next_probe(timers, round).max(self.paused_until) <= now;
         let mut due = Vec::from_iter(self.rows.iter_mut().filter(|(_, row)| is_due(row)));
-        if !std::mem::take(&mut self.has_news) && due.is_empty() {
+        if !std::mem::take(&mut self.has_changes) && due.is_empty() {
             return false;
         }
         if due.len() >= MAX_PROBES_PER_STEP {
@@ -298,8 +298,8 @@ impl PeerTable {
             && self.paths.values().all(|is_open| *is_open)
     }
 
-    pub(super) fn doubts_pods(&self) -> bool {
-        self.rows.values().any(Row::doubts_pods)
+    pub(super) fn suspects_pods(&self) -> bool {
+        self.rows.values().any(Row::suspects_pods)
     }
 }
 

@@ -96,7 +96,7 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
             reporter.send(&mut node, &wiring, now);
         }
         wake = reporter.due(&node).map_or(wake, |at| wake.min(at));
-        node.late(woke);
+        node.record_latency(woke);
         let now = clock::now();
         // Poll in random order: a flood on one socket must not block the others.
         tokio::select! {
@@ -151,7 +151,7 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
             }
             () = timer.sleep(wake.saturating_sub(now)) => {}
         }
-        node.late(wake.max(now));
+        node.record_latency(wake.max(now));
         woke = clock::now();
     }
     node.stop().await;

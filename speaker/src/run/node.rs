@@ -238,7 +238,7 @@ impl Node {
         self.ownership.limit_arp(limit, needs_arp);
     }
 
-    fn tell_owners(&self, addresses: impl Iterator<Item = IpAddr>) {
+    fn publish_owners(&self, addresses: impl Iterator<Item = IpAddr>) {
         if let Some(hand_back) = &self.hand_back {
             hand_back.send_owners(addresses, &self.state, self.ownership.machine());
         }
@@ -275,9 +275,9 @@ impl Node {
         let evidence = self.with_layer2(|layer2, cx| layer2.follow(&update, cx));
         if update.settled_changed {
             self.stale.addresses.extend(self.state.addresses());
-            self.tell_owners(self.state.addresses());
+            self.publish_owners(self.state.addresses());
         }
-        self.tell_owners(update.reassigned.iter().chain(&update.moved).copied());
+        self.publish_owners(update.reassigned.iter().chain(&update.moved).copied());
         self.stale.addresses.extend(update.reassigned);
         self.stale.addresses.extend(update.moved);
         self.submit(evidence);
@@ -308,7 +308,7 @@ impl Node {
             let dirty = &mut self.stale.eligibility;
             self.state.set_answerer(address, answerer, dirty);
         }
-        self.take_in();
+        self.apply_pending();
         self.renew_peers();
         self.follow_endpoints();
         if !self.intake.is_busy() {
@@ -410,7 +410,7 @@ impl Node {
     }
 
     /// Applies a chunk of object changes, or passes a chunk of new VIPs to the state machine.
-    fn take_in(&mut self) {
+    fn apply_pending(&mut self) {
         let mut moved = Moved {
             added: self.intake.next_addresses(),
             ..Moved::default()
@@ -434,7 +434,7 @@ impl Node {
             self.layer2.forget(address);
         }
         if !moved.is_empty() {
-            self.tell_owners(moved.added.iter().chain(&moved.removed).copied());
+            self.publish_owners(moved.added.iter().chain(&moved.removed).copied());
             self.step(Event::Addresses(moved));
         }
     }
@@ -718,12 +718,12 @@ impl Node {
     }
 
     /// Records the main loop's worst latency. `since` is when the loop should have woken, or when its step began.
-    pub(super) fn late(&mut self, since: Duration) {
+    pub(super) fn record_latency(&mut self, since: Duration) {
         self.latest = self.latest.max(clock::now().saturating_sub(since));
     }
 
     /// Whether object changes are still being applied. Nothing is reported from a partial list.
-    pub(super) fn is_taking_in(&self) -> bool {
+    pub(super) fn is_applying_changes(&self) -> bool {
         self.intake.is_busy()
     }
 
@@ -754,7 +754,7 @@ impl Node {
         problems.extend(self.local.report(&self.state, self.ownership.view()));
         problems.extend(self.layer2.problems().cloned());
         problems.extend(self.maintenance.problem(&self.config.node));
-        for problem in self.problems.news(&problems, clock::now()) {
+        for problem in self.problems.select_new(&problems, clock::now()) {
             tracing::warn!("{}: {problem}", problem.object());
         }
         snapshot.counters.latest = u64::try_from(self.latest.as_micros()).unwrap_or(u64::MAX);

@@ -33,7 +33,11 @@ impl ProblemLog {
     }
 
     /// Selects the new connectivity problems that should be logged now.
-    pub(super) fn news<'p>(&mut self, problems: &'p [Problem], now: Duration) -> Vec<&'p Problem> {
+    pub(super) fn select_new<'p>(
+        &mut self,
+        problems: &'p [Problem],
+        now: Duration,
+    ) -> Vec<&'p Problem> {
         let of_connections = problems.iter().filter(|problem| {
             matches!(
                 problem,
@@ -79,18 +83,20 @@ mod tests {
             (71, vec![]),
             (72, cannot_receive()),
         ] {
-            let news = connections.news(&problems, Duration::from_secs(second));
+            let news = connections.select_new(&problems, Duration::from_secs(second));
             said.extend(news.iter().map(|_| second));
         }
         assert_eq!(said, [1, 72]);
         let unserved = Problem::Unserved { node: "a".into() };
         assert_eq!(
-            connections.news(&[unserved], Duration::from_secs(73)).len(),
+            connections
+                .select_new(&[unserved], Duration::from_secs(73))
+                .len(),
             1
         );
         let other = Problem::NoMemberAddress { node: "a".into() };
         let logged_elsewhere =
-            connections.news(std::slice::from_ref(&other), Duration::from_secs(74));
+            connections.select_new(std::slice::from_ref(&other), Duration::from_secs(74));
         assert!(logged_elsewhere.is_empty());
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Reporter {
 impl Reporter {
     /// When the next status report is due. `None` if there is nothing to report yet.
     pub(super) fn due(&self, node: &Node) -> Option<Duration> {
-        if node.is_taking_in() {
+        if node.is_applying_changes() {
             return None;
         }
         let starts = !self.has_started && node.ownership().machine().has_started();

@@ -23,7 +23,7 @@ pub(super) struct MemberReports {
     others: Reports,
     /// The nodes whose pods do not answer this node.
     unreached: BTreeMap<String, Reach>,
-    newly_left_out: BTreeSet<String>,
+    newly_excluded: BTreeSet<String>,
     /// This node is taken to reach the pods of no other node.
     is_isolated: bool,
     /// This node's Node has been Ready at some time since the agent started. A kubelet is not ready before its CNI plugin is.
@@ -88,7 +88,7 @@ impl MemberReports {
         let is_news = unreached != self.unreached;
         for (node, reach) in &unreached {
             if *reach == Reach::LeftOut && self.unreached.get(node) != Some(reach) {
-                self.newly_left_out.insert(node.clone());
+                self.newly_excluded.insert(node.clone());
             }
         }
         self.unreached = unreached;
@@ -135,7 +135,7 @@ impl MemberReports {
 
     /// The VIPs with an endpoint on a node that was excluded as unreachable since the last call.
     pub(super) fn take_outdated(&mut self, state: &State) -> BTreeSet<IpAddr> {
-        let nodes = std::mem::take(&mut self.newly_left_out);
+        let nodes = std::mem::take(&mut self.newly_excluded);
         if nodes.is_empty() {
             return BTreeSet::new();
         }

@@ -71,7 +71,9 @@ fn a_write_that_is_too_large_shrinks_and_gives_up_last_the_address_that_stays() 
             before: ips(before),
             ..write(after, Some("default"))
         };
-        let tried: Vec<_> = lesser(&whole).map(|w| (w.addresses, w.pool)).collect();
+        let tried: Vec<_> = fallback_patches(&whole)
+            .map(|w| (w.addresses, w.pool))
+            .collect();
         let steps: Vec<_> = steps.iter().map(|step| (ips(step), None)).collect();
         assert_eq!(tried, steps, "{before} to {after}");
     }

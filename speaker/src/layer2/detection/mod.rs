@@ -118,9 +118,9 @@ impl ConflictDetection {
         let (address, interface) = binding;
         let member = self.neighbours.member(mac);
         let unheard = member.filter(|member| !ownership.hears_from(member));
-        match (self.probes.asks_on(binding), member) {
+        match (self.probes.is_probing_on(binding), member) {
             (true, None) => self.probes.heard(address, mac),
-            (true, Some(_)) if unheard.is_some() => self.probes.heard_member(address, mac),
+            (true, Some(_)) if unheard.is_some() => self.probes.record_member_claim(address, mac),
             _ => {}
         }
         let Some(ours) = ours.filter(|on| on.contains(&interface)) else {
@@ -199,7 +199,7 @@ impl ConflictDetection {
     ) {
         for &address in addresses {
             let yielded = matches!(self.probes.verdict(address), Verdict::Member(_));
-            if self.probes.asks(address) && !yielded && ownership.owner(address).is_some() {
+            if self.probes.is_probing(address) && !yielded && ownership.owner(address).is_some() {
                 self.probes.mark_free(address);
                 dirty.add([address]);
             }
@@ -255,7 +255,7 @@ impl ConflictDetection {
         }
         let due = self.probes.due(now);
         for (address, interface) in due.ask {
-            let again = self.probes.asks_again(address);
+            let again = self.probes.is_repeat_probe(address);
             lan.push(interface, Outgoing::Probe { address, again });
         }
         for &address in &due.decided {

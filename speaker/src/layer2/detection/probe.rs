@@ -109,7 +109,7 @@ impl Probes {
     }
 
     /// Records that an unreachable member claims the VIP.
-    pub(crate) fn heard_member(&mut self, address: IpAddr, mac: Mac) {
+    pub(crate) fn record_member_claim(&mut self, address: IpAddr, mac: Mac) {
         self.members.insert(mac);
         self.heard(address, mac);
     }
@@ -187,18 +187,18 @@ impl Probes {
     }
 
     /// Whether the VIP is being probed.
-    pub(crate) fn asks(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_probing(&self, address: IpAddr) -> bool {
         self.asked.contains_key(&address)
     }
 
     /// Whether the VIP is being probed on this interface. On another interface, the same IP may belong to another network.
-    pub(crate) fn asks_on(&self, (address, interface): Binding) -> bool {
+    pub(crate) fn is_probing_on(&self, (address, interface): Binding) -> bool {
         let asked = self.asked.get(&address);
         asked.is_some_and(|asked| asked.on.contains(&interface))
     }
 
     /// Whether the VIP's due probe is not the first of its round.
-    pub(crate) fn asks_again(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_repeat_probe(&self, address: IpAddr) -> bool {
         let asked = self.asked.get(&address);
         asked.is_some_and(|asked| asked.questions > 1)
     }
@@ -393,7 +393,7 @@ mod tests {
         let mut probes = asking();
         for second in [9, 19, 29] {
             assert_eq!(probes.due(ms(1000 * second)).ask, [(A, 2), (A, 3)]);
-            assert_eq!(probes.asks_again(A), second > 9);
+            assert_eq!(probes.is_repeat_probe(A), second > 9);
             probes.sent((A, 2), ms(1000 * second));
             assert!(probes.is_unsent((A, 3)) && !probes.is_unsent((A, 2)));
             assert_eq!(probes.next(), None);

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 
 use super::database::{Database, OwnSteering};
 use super::frame::{Hello, Kind};
-use super::interface::{Interface, LocalLink, Round, in_turn};
+use super::interface::{Interface, LocalLink, Round, round_robin};
 use super::lans::lans;
 use super::link_state::{Adjacency, Update};
 use super::report::{Report, report};
@@ -242,7 +242,7 @@ impl Discovery {
     }
 
     /// Records an ARP or NDP request received from one of this node's own MAC addresses.
-    pub(super) fn own_question(&mut self, on: u32, mac: Mac) {
+    pub(super) fn record_own_request(&mut self, on: u32, mac: Mac) {
         let mut senders = self.interfaces.iter().filter(|(_, i)| i.link().mac == mac);
         // VLANs of one device share a MAC address, so ignore the frame unless exactly one interface matches.
         if let (Some((&from, _)), None) = (senders.next(), senders.next())
@@ -253,9 +253,9 @@ impl Discovery {
     }
 
     /// Records a non-member host that sent a frame from its own IP, so that it can be probed later.
-    pub(super) fn station_heard(&mut self, on: u32, station: IpAddr, now: Duration) {
+    pub(super) fn record_station(&mut self, on: u32, station: IpAddr, now: Duration) {
         if let Some(interface) = self.interfaces.get_mut(&on) {
-            interface.station_heard(station, now);
+            interface.record_station(station, now);
         }
     }
 
@@ -306,7 +306,7 @@ impl Discovery {
             }
         }
         if is_new_round {
-            self.ask_siblings(&is_used, &mut out);
+            self.probe_siblings(&is_used, &mut out);
         }
         self.database.set_own(own);
         for (member, update) in self.database.due(round.number) {
@@ -329,10 +329,10 @@ impl Discovery {
         out
     }
 
-    fn ask_siblings(&self, is_used: impl Fn(IpNet) -> bool, out: &mut Vec<Output>) {
+    fn probe_siblings(&self, is_used: impl Fn(IpNet) -> bool, out: &mut Vec<Output>) {
         for (&index, interface) in &self.interfaces {
             let all = self.interfaces.values();
-            let asked = all.filter_map(|other| interface.question_for(other, &is_used));
+            let asked = all.filter_map(|other| interface.probe_target_for(other, &is_used));
             out.extend(asked.map(|address| Output::Resolve(index, address)));
         }
     }
@@ -345,7 +345,7 @@ impl Discovery {
             let up = self.database.links().filter(|remote| remote.is_up);
             let all = up.flat_map(|remote| &remote.link.addresses);
             let within: Vec<IpAddr> = all.filter(|a| a.trunc() == *net).map(IpNet::addr).collect();
-            let Some(address) = in_turn(&within, turn) else {
+            let Some(address) = round_robin(&within, turn) else {
                 continue;
             };
             let open = self.interfaces.iter().filter(|(_, i)| i.link().is_open);
@@ -372,7 +372,7 @@ impl Discovery {
     }
 
     /// Builds a hello that asks whether `member` announces the VIP. `None` if the member's hellos do not arrive on interface `on`.
-    pub(super) fn ask_owner(
+    pub(super) fn probe_owner(
         &self,
         on: u32,
         member: &NodeName,
@@ -391,7 +391,7 @@ impl Discovery {
     }
 
     /// Whether this node must yield a VIP to the member at `mac`. `None` unless exactly one of the two has no carrier for member traffic.
-    pub(super) fn gives_way_to(&self, on: u32, mac: Mac) -> Option<bool> {
+    pub(super) fn yields_to(&self, on: u32, mac: Mac) -> Option<bool> {
         let its = self.interfaces.get(&on)?.neighbours().is_isolated(mac)?;
         (its != self.is_isolated && !self.has_stopped(on, mac)).then_some(self.is_isolated)
     }

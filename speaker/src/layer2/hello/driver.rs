@@ -34,7 +34,7 @@ const MAX_BRIDGE_PORTS: usize = 64;
 
 /// A hello of another member.
 #[derive(Debug)]
-pub(in crate::layer2) struct Heard {
+pub(in crate::layer2) struct ReceivedHello {
     pub member: NodeName,
     pub mac: Mac,
     /// The sender's control-plane report. Empty if the sender is a node agent, or could not hold the VIP.
@@ -207,7 +207,7 @@ impl Hellos {
         keys: &Keys,
         announces: impl FnOnce(IpAddr) -> bool,
         now: Duration,
-    ) -> Option<Heard> {
+    ) -> Option<ReceivedHello> {
         let (member, key, hello, payload) = self.sealer.open_with_payload(keys, frame)?;
         let received = self.discovery.hello(interface, &member, &hello, now);
         let reply = received.reply.filter(|r| r.address.is_none_or(announces));
@@ -218,7 +218,7 @@ impl Hellos {
         let asks_for = hello
             .address
             .filter(|_| hello.kind == Kind::Request(self.me.clone()));
-        (member != self.me).then_some(Heard {
+        (member != self.me).then_some(ReceivedHello {
             member,
             mac: hello.mac,
             payload,
@@ -232,7 +232,7 @@ impl Hellos {
     }
 
     /// Sends a hello asking whether `member` still announces the VIP. Returns false if the member's hellos do not arrive on the interface.
-    pub(in crate::layer2) fn ask_owner(
+    pub(in crate::layer2) fn probe_owner(
         &mut self,
         member: &NodeName,
         (address, interface): Binding,
@@ -240,7 +240,7 @@ impl Hellos {
         keys: &Keys,
         now: Duration,
     ) -> bool {
-        let Some(hello) = self.discovery.ask_owner(interface, member, address, now) else {
+        let Some(hello) = self.discovery.probe_owner(interface, member, address, now) else {
             return false;
         };
         self.request(&hello, Mac::BROADCAST, lan, keys);
@@ -290,22 +290,22 @@ impl Hellos {
     }
 
     /// Records an ARP or NDP request received from one of this node's own MAC addresses.
-    pub(in crate::layer2) fn own_question(&mut self, interface: u32, mac: Mac) {
-        self.discovery.own_question(interface, mac);
+    pub(in crate::layer2) fn record_own_request(&mut self, interface: u32, mac: Mac) {
+        self.discovery.record_own_request(interface, mac);
     }
 
     /// Records a non-member host that sent a frame from its own IP.
-    pub(in crate::layer2) fn station_heard(
+    pub(in crate::layer2) fn record_station(
         &mut self,
         (address, interface): Binding,
         now: Duration,
     ) {
-        self.discovery.station_heard(interface, address, now);
+        self.discovery.record_station(interface, address, now);
     }
 
     /// Probes the gateways and recently seen hosts by ARP or NDP. Returns true only if a recently seen host was probed: a gateway that was
     /// never seen may be switched off.
-    pub(in crate::layer2) fn ask_hosts(
+    pub(in crate::layer2) fn probe_hosts(
         &self,
         interface: u32,
         lan: &mut Lan,
@@ -329,9 +329,9 @@ impl Hellos {
         self.discovery.has_stopped(interface, mac)
     }
 
-    /// Whether this node must yield a VIP to the member at `mac`. See [`Discovery::gives_way_to`].
-    pub(in crate::layer2) fn gives_way_to(&self, interface: u32, mac: Mac) -> Option<bool> {
-        self.discovery.gives_way_to(interface, mac)
+    /// Whether this node must yield a VIP to the member at `mac`. See [`Discovery::yields_to`].
+    pub(in crate::layer2) fn yields_to(&self, interface: u32, mac: Mac) -> Option<bool> {
+        self.discovery.yields_to(interface, mac)
     }
 
     /// Whether any open interface is on a LAN with VIPs or member hellos. See [`Discovery::has_lan`].

@@ -56,7 +56,7 @@ pub(super) struct Round {
 
 /// The hello and the ARP or NDP requests that an interface sends in one hello round.
 #[derive(Debug, Default)]
-pub(super) struct Questions {
+pub(super) struct RoundProbes {
     pub hello: Option<(Mac, Kind)>,
     /// Addresses to ask for by ARP or NDP.
     pub resolve: Vec<IpAddr>,
@@ -116,12 +116,13 @@ impl Interface {
 
     /// Whether frames pass in both directions between this interface and `other`, on the same node.
     pub(super) fn is_sibling_of(&self, other: &Self) -> bool {
-        self.siblings.hears(other.link.index) && other.siblings.hears(self.link.index)
+        self.siblings.receives_from(other.link.index)
+            && other.siblings.receives_from(self.link.index)
     }
 
     /// An IP to resolve so that `other`, a local interface in a shared subnet, receives a frame from this one. `None` if hellos
     /// already arrive there.
-    pub(super) fn question_for(
+    pub(super) fn probe_target_for(
         &self,
         other: &Self,
         is_used: impl Fn(IpNet) -> bool,
@@ -139,7 +140,7 @@ impl Interface {
         shared.find(|a| is_used(a.trunc())).map(IpNet::addr)
     }
 
-    pub(super) fn station_heard(&mut self, station: IpAddr, now: Duration) {
+    pub(super) fn record_station(&mut self, station: IpAddr, now: Duration) {
         self.stations.heard(station, now);
     }
 
@@ -283,8 +284,8 @@ impl Interface {
     }
 
     /// The requests to send at the start of a hello round. As long as the next peer by name replies, that is one hello.
-    pub(super) fn ask(&mut self, me: &NodeName, all: &Database, round: Round) -> Questions {
-        let mut questions = Questions::default();
+    pub(super) fn ask(&mut self, me: &NodeName, all: &Database, round: Round) -> RoundProbes {
+        let mut questions = RoundProbes::default();
         if !self.link.is_open {
             return questions;
         }
@@ -327,7 +328,7 @@ impl Interface {
             return vec![peer];
         }
         let peers = peers.iter().filter_map(|peer| addresses(*peer).next());
-        let mut all = Vec::from_iter(in_turn(&Vec::from_iter(peers), round.number));
+        let mut all = Vec::from_iter(round_robin(&Vec::from_iter(peers), round.number));
         match just_now(self.host_answer) {
             Some(host) => all.push(host),
             None => all.extend(
@@ -346,7 +347,7 @@ fn addresses(remote: RemoteLink<'_>) -> impl Iterator<Item = IpAddr> {
 }
 
 /// Picks an IP round-robin.
-pub(super) fn in_turn(all: &[IpAddr], turn: u64) -> Option<IpAddr> {
+pub(super) fn round_robin(all: &[IpAddr], turn: u64) -> Option<IpAddr> {
     let at = turn.checked_rem(all.len() as u64)?;
     all.get(usize::try_from(at).ok()?).copied()
 }

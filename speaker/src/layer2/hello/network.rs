@@ -123,7 +123,7 @@ impl Network {
             discovery.set_alive(&alive);
             for port in node.ports.iter().filter(|p| p.receives) {
                 for (_, host) in self.hosts.iter().filter(|(lan, _)| port.lan == Some(*lan)) {
-                    discovery.station_heard(port.link.index, *host, self.now);
+                    discovery.record_station(port.link.index, *host, self.now);
                 }
             }
         }
@@ -212,7 +212,9 @@ impl Network {
             .partition(|(n, _)| *n == from);
         for (_, at) in own {
             let mac = self.nodes[from].ports[on].link.mac;
-            self.running(from).unwrap().own_question(at as u32, mac);
+            self.running(from)
+                .unwrap()
+                .record_own_request(at as u32, mac);
         }
         let has_it = |n: &Node| {
             n.ports
@@ -262,7 +264,7 @@ impl Network {
         let (name, address) = (&self.nodes[owner].name, [192, 0, 2, 200].into());
         let request = self
             .discovery(asker)
-            .ask_owner(on, name, address, self.now)?;
+            .probe_owner(on, name, address, self.now)?;
         let (replies, _) = self.hello(asker, Mac::BROADCAST, &request);
         Some(replies.into_iter().any(|(from, reply)| match reply {
             Output::Hello(to, reply) => self.hello(from, to, &reply).1,

@@ -34,11 +34,11 @@ impl Siblings {
         self.0.retain(|index, _| exists(*index));
     }
 
-    pub(super) fn has_heard(&self, index: u32) -> bool {
+    pub(super) fn was_seen(&self, index: u32) -> bool {
         self.0.contains_key(&index)
     }
 
-    pub(super) fn hears(&self, index: u32) -> bool {
+    pub(super) fn receives_from(&self, index: u32) -> bool {
         self.0.get(&index).is_some_and(|s| s.heard.is_some())
     }
 

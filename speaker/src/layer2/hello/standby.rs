@@ -57,7 +57,7 @@ fn is_on_lan(standby: &Interface, net: IpNet, numbered: &[&Interface], all: &Dat
     let witnesses: Vec<_> = working
         .filter(|r| r.link.addresses.iter().any(|a| a.trunc() == net))
         .collect();
-    let was_heard = |first: &&Interface| standby.siblings().has_heard(first.link().index);
+    let was_heard = |first: &&Interface| standby.siblings().was_seen(first.link().index);
     if witnesses.is_empty() {
         numbered.iter().any(was_heard)
     } else {

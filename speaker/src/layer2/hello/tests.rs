@@ -420,7 +420,7 @@ fn an_isolated_node_gives_way_only_to_a_member_that_is_not() {
     network.run(3);
     for (owner, other, gives_way) in [(1, 0, Some(true)), (0, 1, Some(false)), (1, 2, None)] {
         let mac = network.nodes[other].ports[1].link.mac;
-        assert_eq!(network.discovery(owner).gives_way_to(1, mac), gives_way);
+        assert_eq!(network.discovery(owner).yields_to(1, mac), gives_way);
         let replies = network.owner_replies(other, 1, owner);
         assert_eq!(replies, Some(gives_way != Some(true)));
     }
@@ -513,7 +513,7 @@ fn recordings_prove_nothing_and_cause_one_reply_in_a_round() {
     let (now, member) = (network.now, NodeName::from("1"));
     let discovery = network.nodes[0].discovery.as_mut().unwrap();
     let request = discovery
-        .ask_owner(1, &member, ADDRESS.parse().unwrap(), now)
+        .probe_owner(1, &member, ADDRESS.parse().unwrap(), now)
         .unwrap();
     let reply = Hello {
         token: request.token,

@@ -78,7 +78,7 @@ impl Claims {
     }
 
     /// Records an epoch seen in a claim to the VIP, so that later claims exceed it.
-    pub(crate) fn saw(&mut self, addr: &IpAddr, epoch: u64) {
+    pub(crate) fn record_epoch(&mut self, addr: &IpAddr, epoch: u64) {
         if let Some(slot) = self.slots.get_mut(addr) {
             slot.highest = slot.highest.max(epoch);
         }
@@ -123,12 +123,12 @@ impl Claims {
     }
 
     /// Notes that another node may announce these VIPs now.
-    pub(crate) fn touch(&mut self, addrs: impl IntoIterator<Item = IpAddr>) {
+    pub(crate) fn mark_touched(&mut self, addrs: impl IntoIterator<Item = IpAddr>) {
         self.touched.extend(addrs);
     }
 
     /// Records that the announcer of each VIP claimed by `node` may have changed.
-    pub(crate) fn touch_those_of(&mut self, node: &NodeName) {
+    pub(crate) fn mark_node_claims_touched(&mut self, node: &NodeName) {
         let claimed = self.by_node.get(node).into_iter().flatten();
         self.touched.extend(claimed);
     }

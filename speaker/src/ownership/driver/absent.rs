@@ -58,7 +58,7 @@ impl AbsentMembers {
         }
     }
 
-    pub(super) fn may_ask(&self, member: IpAddr) -> bool {
+    pub(super) fn may_probe(&self, member: IpAddr) -> bool {
         !self.waiting.contains(&member)
     }
 }
@@ -76,7 +76,7 @@ mod tests {
             let now = RESOLUTION_TIME * turn;
             absent.renew(members().map(|m| (m, m == live)), NonZeroU32::MIN, now);
             absent.heard(heard, now);
-            let allowed = Vec::from_iter(members().filter(|m| absent.may_ask(*m)));
+            let allowed = Vec::from_iter(members().filter(|m| absent.may_probe(*m)));
             assert!(
                 allowed.starts_with(&[live, heard]) && allowed.len() <= 3,
                 "{allowed:?}"

@@ -236,12 +236,12 @@ impl Ownership {
     }
 
     /// Whether the limit for ARP allows a packet to the member with this address, or to its pods.
-    pub(crate) fn may_ask(&self, member: IpAddr) -> bool {
-        self.absent.may_ask(member)
+    pub(crate) fn may_probe(&self, member: IpAddr) -> bool {
+        self.absent.may_probe(member)
     }
 
     fn send(&mut self, to: &NodeName, message: &Message, is_urgent: bool) {
-        if self.machine.is_live(to) || self.members.address(to).is_none_or(|a| self.may_ask(a)) {
+        if self.machine.is_live(to) || self.members.address(to).is_none_or(|a| self.may_probe(a)) {
             self.socket.send(to, message, is_urgent);
         }
     }

@@ -299,7 +299,7 @@ impl Addresses {
             return view.claims_mut().keep_early(entry, now);
         };
         let (old, new) = (slot.claim.clone(), Claim::from(entry));
-        view.claims_mut().saw(&addr, entry.epoch);
+        view.claims_mut().record_epoch(&addr, entry.epoch);
         let from_claimant = *from == new.node && from != view.me();
         let standing = |node: &NodeName| view.members().standing(node);
         if old.as_ref() == Some(&new) {

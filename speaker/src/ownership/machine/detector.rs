@@ -154,7 +154,7 @@ pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
         lan_probes.push(name);
     }
     for name in lan_probes {
-        let member = view.touch(&name);
+        let member = view.local_state_mut(&name);
         if let Some(addr) = member.and_then(|m| m.watch.probe_on_lan(now + every)) {
             out.push(Action::AskOwner(name, addr));
         }
@@ -164,7 +164,7 @@ pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
         membership::begin_hold(view, out, &name, time);
     }
     declare(view, out, &dead);
-    for (name, m) in view.touch_all() {
+    for (name, m) in view.all_local_state_mut() {
         let is_agent_silent = m.status == Status::Held || m.watch.is_suspected();
         if is_agent_silent && m.watch.ping_kernel(now, every) {
             out.push(Action::KernelPing(name.clone()));
@@ -175,7 +175,7 @@ pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
 /// Pings a silent member and asks the other receivers of its heartbeats and some random members to do the same.
 fn suspect(view: &mut View, out: &mut Outbox, rng: &mut Rng, node: &NodeName) {
     let others = view.peers().into_iter().filter(|n| n != node);
-    let Some(m) = view.touch(node) else {
+    let Some(m) = view.local_state_mut(node) else {
         return;
     };
     let (mut helpers, others): (Vec<_>, Vec<_>) = others.partition(|n| m.watch.has_watcher(n));
@@ -195,7 +195,7 @@ fn choose_lan_target(view: &mut View, node: &NodeName) {
     let eligible = || claimed().filter(|addr| view.is_eligible(node, addr));
     let here = eligible().find(|addr| view.is_eligible(view.me(), addr));
     let next = here.or_else(|| eligible().next());
-    if let Some(m) = view.touch(node) {
+    if let Some(m) = view.local_state_mut(node) {
         m.watch.set_lan_target(next);
     }
 }
@@ -218,7 +218,7 @@ fn declare(view: &mut View, out: &mut Outbox, dead: &[NodeName]) {
 fn watch_all(view: &mut View, out: &mut Outbox) {
     let from = view.now().saturating_sub(view.timers().verdict);
     let mut to = view.peers();
-    to.retain(|n| view.touch(n).is_some_and(|m| m.watch.start(from)));
+    to.retain(|n| view.local_state_mut(n).is_some_and(|m| m.watch.start(from)));
     out.send_to_each(to, Message::Ping);
 }
 
@@ -231,7 +231,7 @@ pub(super) fn watch_assigned(view: &mut View) {
         .collect();
     let now = view.now();
     for name in assigned {
-        if let Some(m) = view.touch(&name) {
+        if let Some(m) = view.local_state_mut(&name) {
             m.watch.start(now);
         }
     }
@@ -239,7 +239,7 @@ pub(super) fn watch_assigned(view: &mut View) {
 
 /// Stops watching a member that now sends its heartbeats elsewhere.
 pub(super) fn unwatch(view: &mut View, node: &NodeName) {
-    if let Some(m) = view.touch(node) {
+    if let Some(m) = view.local_state_mut(node) {
         m.watch.stop();
     }
 }
@@ -247,7 +247,7 @@ pub(super) fn unwatch(view: &mut View, node: &NodeName) {
 /// Records the report of `helper` on whether it reached a suspected member.
 pub(super) fn helper_answered(view: &mut View, helper: &NodeName, member: &NodeName, heard: bool) {
     let now = view.now();
-    if let Some(m) = view.touch(member)
+    if let Some(m) = view.local_state_mut(member)
         && m.watch.count_answer(helper, heard)
         && heard
     {
@@ -259,7 +259,7 @@ pub(super) fn helper_answered(view: &mut View, helper: &NodeName, member: &NodeN
 /// Records a ping reply from a member's kernel. Returns whether the reply counts as a heartbeat: only while the member's agent is away.
 pub(super) fn kernel_answered(view: &mut View, node: &NodeName) -> bool {
     let now = view.now();
-    let Some(m) = view.touch(node) else {
+    let Some(m) = view.local_state_mut(node) else {
         return false;
     };
     let is_held = m.status == Status::Held;
@@ -282,7 +282,7 @@ pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName)
     let many = lan_only.count().saturating_sub(MAX_WATCHERS);
     let from = view.now() + view.timers().heartbeat * u32::try_from(many).unwrap_or(u32::MAX);
     let is_silent = |m: &&mut Member| m.status == Status::Alive && m.watch.is_suspected();
-    let Some(m) = view.touch(node).filter(is_silent) else {
+    let Some(m) = view.local_state_mut(node).filter(is_silent) else {
         return;
     };
     m.watch.reset(from);
@@ -296,7 +296,7 @@ pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName)
 /// Resets all silence timers. Silence proves nothing while this node cannot receive or send.
 pub(super) fn forgive_silence(view: &mut View) {
     let now = view.now();
-    for (_, m) in view.touch_all() {
+    for (_, m) in view.all_local_state_mut() {
         m.watch.reset(now);
     }
 }
@@ -305,8 +305,8 @@ pub(super) fn forgive_silence(view: &mut View) {
 pub(super) fn slept(view: &mut View) {
     let spared = view.now() + view.timers().heartbeat;
     let held = view.now() + view.timers().suspect;
-    for (_, m) in view.touch_all() {
-        m.watch.spare(spared);
+    for (_, m) in view.all_local_state_mut() {
+        m.watch.defer_death(spared);
         m.hold_until = m.hold_until.max(held);
     }
 }

@@ -76,7 +76,7 @@ pub(super) fn merge_part(view: &mut View, out: &mut Outbox, entry: &Eligible) {
         }
         if view.change_list(node, |list| list.receive(*version, entry)) {
             // Until its first eligibility list arrived, the node was assumed eligible for all the VIPs that it claims.
-            view.claims_mut().touch_those_of(node);
+            view.claims_mut().mark_node_claims_touched(node);
         }
     }
 }

@@ -141,7 +141,7 @@ impl Event {
     }
 
     /// Whether the event proves that this node can receive packets.
-    pub(super) fn is_heard(&self) -> bool {
+    pub(super) fn proves_reception(&self) -> bool {
         matches!(
             self,
             Self::Received { .. }

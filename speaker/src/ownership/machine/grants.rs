@@ -31,7 +31,7 @@ impl Grant {
             seq,
             ack: true,
             claims: self.claims.clone(),
-            ..view.blank()
+            ..view.empty_state()
         };
         out.send(&self.to, Message::State(state));
     }

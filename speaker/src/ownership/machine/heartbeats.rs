@@ -77,7 +77,7 @@ impl Heartbeats {
         if view.now() < self.next {
             return;
         }
-        self.next = view.now() + in_step(view.timers().heartbeat, view.wall());
+        self.next = view.now() + aligned_interval(view.timers().heartbeat, view.wall());
         let heartbeat = Heartbeat {
             incarnation: view.incarnation(),
             settled: view.is_settled(),
@@ -133,7 +133,7 @@ impl Heartbeats {
 ///
 /// Members whose clocks agree then send heartbeats together. A node wakes once for its own heartbeat and for those of the others, and
 /// waking up is most of what an idle node costs. Nothing else depends on this alignment.
-fn in_step(every: Duration, wall: u64) -> Duration {
+fn aligned_interval(every: Duration, wall: u64) -> Duration {
     let period = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
     let late = Duration::from_millis(wall.checked_rem(period).unwrap_or(0));
     every - late.min(every / 4)
@@ -148,7 +148,7 @@ mod tests {
         let every = Duration::from_millis(100);
         for mut wall in 1000..1100 {
             for _ in 0..4 {
-                let pause = in_step(every, wall);
+                let pause = aligned_interval(every, wall);
                 assert!(
                     (every * 3 / 4..=every).contains(&pause),
                     "{wall}: {pause:?}"

@@ -194,7 +194,7 @@ impl Join {
         let to = rng.sample(settled_peers(view).cloned().collect(), TABLE_REQUEST_FANOUT);
         let state = State {
             want: true,
-            ..view.blank()
+            ..view.empty_state()
         };
         out.send_to_each(to, Message::State(state));
     }

@@ -66,7 +66,7 @@ pub struct Leap {
 
 /// Removes every out-of-range counter from a message, and also returns the last one found. If the sender's own incarnation is out of range,
 /// the message becomes `None`, because nothing else in it can be used.
-pub(super) fn screen(
+pub(super) fn remove_out_of_range(
     by: &NodeName,
     mut message: Message,
     wall: u64,
@@ -148,7 +148,7 @@ mod tests {
     const WALL: u64 = 1_800_000_000_000;
 
     fn said(message: Message) -> (Option<Message>, Option<Leap>) {
-        screen(&"n1".into(), message, WALL)
+        remove_out_of_range(&"n1".into(), message, WALL)
     }
 
     fn heartbeat(incarnation: u64) -> Message {

@@ -77,7 +77,7 @@ impl LocalHealth {
                 ack: true,
                 seq: self.seq,
                 members: view.own_entry().into_iter().collect(),
-                ..view.blank()
+                ..view.empty_state()
             };
             let to = self.unconfirmed.iter().cloned().collect();
             out.send_to_each(to, Message::State(state));

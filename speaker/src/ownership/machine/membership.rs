@@ -20,7 +20,7 @@ pub(super) fn sign_of_life(view: &mut View, out: &mut Outbox, from: &NodeName) {
 /// Sends a member its status in this node's view, so that the member can refute a wrong status.
 pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
     let (now, gap) = (view.now(), view.timers().heartbeat / 2);
-    let Some(m) = view.touch(to) else {
+    let Some(m) = view.local_state_mut(to) else {
         return;
     };
     if !m.contact.may_notify(now, gap) {
@@ -69,7 +69,7 @@ pub(super) fn observe(
         }
     }
     view.heard_from(from);
-    if let Some(m) = view.touch(from) {
+    if let Some(m) = view.local_state_mut(from) {
         m.contact.learned_multiplier();
     }
     true
@@ -81,7 +81,7 @@ pub(super) fn heartbeat(view: &mut View, out: &mut Outbox, from: &NodeName, h: H
     let same = h.members == view.members().digest() && h.claims == view.claims().digest();
     let comparable = h.settled && view.is_settled();
     let names_me = h.watchers.contains(view.me());
-    let Some(m) = view.touch(from) else {
+    let Some(m) = view.local_state_mut(from) else {
         return;
     };
     m.watch.set_watchers(h.watchers, names_me);
@@ -98,7 +98,7 @@ pub(super) fn table_requested(view: &mut View, out: &mut Outbox, from: &NodeName
         return;
     }
     let (now, gap) = (view.now(), view.timers().transfer_gap);
-    let member = view.touch(from);
+    let member = view.local_state_mut(from);
     if member.is_some_and(|m| m.anti_entropy.grant_request(now, gap)) {
         out.send_table(view, from, false);
     }
@@ -169,9 +169,9 @@ pub(super) fn declare_dead(view: &mut View, node: &NodeName, incarnation: u64) {
 pub(super) fn refute(view: &mut View, out: &mut Outbox, incarnation: u64) {
     view.change_me(|m| m.incarnation = incarnation.saturating_add(1));
     let until = view.now() + view.timers().suspect;
-    for (_, m) in view.touch_all() {
+    for (_, m) in view.all_local_state_mut() {
         // Nodes that took this one for dead did not speak to it, so their silence is not held against them.
-        m.watch.spare(until);
+        m.watch.defer_death(until);
     }
     out.introduce_to_all(view);
     view.request_tick();

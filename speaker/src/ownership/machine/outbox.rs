@@ -16,11 +16,11 @@ pub(super) struct Outbox {
     actions: Vec<Action>,
     /// The last sequence number used.
     seq: u64,
-    news: News,
+    broadcasts: Broadcasts,
 }
 
 #[derive(Clone, Debug, Default)]
-struct News {
+struct Broadcasts {
     /// Members whose status change must be sent to everyone.
     notices: BTreeMap<NodeName, MemberEntry>,
     /// VIPs whose claim must be sent to everyone.
@@ -56,7 +56,7 @@ impl Outbox {
     pub(super) fn send_status(&mut self, view: &View, to: &NodeName, you: (Status, u64)) {
         let state = State {
             you: Some(you),
-            ..view.blank()
+            ..view.empty_state()
         };
         self.send(to, Message::State(state));
     }
@@ -76,7 +76,7 @@ impl Outbox {
                 .collect(),
             claims: settled_claims(view, view.claims().addresses()),
             eligible: eligible_entries(members, known()),
-            ..view.blank()
+            ..view.empty_state()
         });
         // Request the receiver's ownership table only in the last datagram, so that the receiver has merged the others first.
         if let Some(last) = parts.last_mut() {
@@ -109,67 +109,67 @@ impl Outbox {
     /// Queues a broadcast of this member's current status.
     pub(super) fn broadcast_member(&mut self, view: &View, node: &NodeName) {
         if let Some(entry) = view.members().entry(node, view.now()) {
-            self.news.notices.insert(node.clone(), entry);
+            self.broadcasts.notices.insert(node.clone(), entry);
         }
     }
 
     pub(super) fn broadcast_claim(&mut self, addr: IpAddr) {
-        self.news.claims.insert(addr);
+        self.broadcasts.claims.insert(addr);
     }
 
     /// Queues a broadcast of a change to this node's eligibility list. A large or second change sends the whole list instead.
     pub(super) fn broadcast_list_change(&mut self, change: EligibleChange) {
         let small = change.from > 0 && change.added.len() + change.removed.len() <= ELIGIBLE_PART;
-        if small && self.news.list_change.is_none() && !self.news.whole_list {
-            self.news.list_change = Some(change);
+        if small && self.broadcasts.list_change.is_none() && !self.broadcasts.whole_list {
+            self.broadcasts.list_change = Some(change);
         } else {
-            self.news.list_change = None;
-            self.news.whole_list = true;
+            self.broadcasts.list_change = None;
+            self.broadcasts.whole_list = true;
         }
     }
 
     pub(super) fn broadcast_list(&mut self) {
-        self.news.whole_list = true;
+        self.broadcasts.whole_list = true;
     }
 
     /// Queues the winning VIP claim for a member that sent a losing one.
     pub(super) fn correct(&mut self, to: &NodeName, addr: IpAddr) {
-        let addrs = self.news.corrections.entry(to.clone()).or_default();
+        let addrs = self.broadcasts.corrections.entry(to.clone()).or_default();
         addrs.insert(addr);
     }
 
     pub(super) fn introduce_to(&mut self, node: &NodeName) {
-        self.news.introductions.insert(node.clone());
+        self.broadcasts.introductions.insert(node.clone());
     }
 
     /// Queues this node's status, claims and eligibility for all known nodes, alive or not, so that they learn of a new incarnation.
     pub(super) fn introduce_to_all(&mut self, view: &View) {
         let all = view.members().iter().map(|(n, _)| n);
         let others = all.filter(|n| *n != view.me());
-        self.news.introductions.extend(others.cloned());
+        self.broadcasts.introductions.extend(others.cloned());
     }
 
-    pub(super) fn forget_news(&mut self) {
-        self.news = News::default();
+    pub(super) fn clear_broadcasts(&mut self) {
+        self.broadcasts = Broadcasts::default();
     }
 
     /// Sends all batched updates.
     pub(super) fn flush(&mut self, view: &View) {
-        let news = std::mem::take(&mut self.news);
-        let whole_list = news.whole_list.then_some(view.me());
+        let broadcasts = std::mem::take(&mut self.broadcasts);
+        let whole_list = broadcasts.whole_list.then_some(view.me());
         let state = State {
-            members: news.notices.into_values().collect(),
-            claims: settled_claims(view, &news.claims),
+            members: broadcasts.notices.into_values().collect(),
+            claims: settled_claims(view, &broadcasts.claims),
             eligible: eligible_entries(view.members(), whole_list),
-            changes: news.list_change.into_iter().collect(),
-            ..view.blank()
+            changes: broadcasts.list_change.into_iter().collect(),
+            ..view.empty_state()
         };
         self.send_broadcast(view, state);
-        self.send_introductions(view, news.introductions);
-        for (to, addrs) in news.corrections {
+        self.send_introductions(view, broadcasts.introductions);
+        for (to, addrs) in broadcasts.corrections {
             let state = State {
                 claims: claims(view, &addrs),
-                ..view.blank()
+                ..view.empty_state()
             };
             self.send_in_parts(&[to], state);
         }
@@ -177,7 +177,7 @@ impl Outbox {
 
     /// Sends `state` to all alive members, and to any other member whose status it reports.
     fn send_broadcast(&mut self, view: &View, state: State) {
-        if state == view.blank() {
+        if state == view.empty_state() {
             return;
         }
         let mut to = view.peers();
@@ -197,7 +197,7 @@ impl Outbox {
             members: view.own_entry().into_iter().collect(),
             claims: settled_claims(view, view.claims().of(view.me())),
             eligible: eligible_entries(view.members(), list),
-            ..view.blank()
+            ..view.empty_state()
         };
         let mut others = Vec::new();
         for node in to {

@@ -97,7 +97,7 @@ impl Machine {
         if !late && matches!(event, Event::Tick) {
             self.pause.queue_is_read();
         }
-        if event.is_heard() && self.receive_check.received(&mut self.view, &mut self.out) {
+        if event.proves_reception() && self.receive_check.received(&mut self.view, &mut self.out) {
             detector::forgive_silence(&mut self.view);
             self.join.wait_again(clock.now);
         }
@@ -116,7 +116,11 @@ impl Machine {
     /// Rule 15: brings forward the failover from a member whose agent is away and whose kernel no longer forwards correctly.
     fn shorten_hold(&mut self, node: &NodeName) {
         let until = self.view.now() + self.view.timers().declare;
-        if let Some(m) = self.view.touch(node).filter(|m| m.status == Status::Held) {
+        if let Some(m) = self
+            .view
+            .local_state_mut(node)
+            .filter(|m| m.status == Status::Held)
+        {
             m.hold_until = m.hold_until.min(until);
         }
     }
@@ -176,7 +180,7 @@ impl Machine {
             Event::Inherited(addresses) => self.join.inherit(view, addresses),
             Event::Plugged(has_carrier) => self.addresses.carrier_changed(view, has_carrier),
             Event::OwnerAnswered(node) => detector::owner_answered(view, out, &node),
-            Event::Nobody => self.receive_check.forgive(view.now()),
+            Event::Nobody => self.receive_check.reset_timer(view.now()),
             Event::FinalFailovers => view.make_failovers_final(),
             Event::WasMember => self.join.set_was_member(),
             Event::EndpointsChanged(vips) => {
@@ -310,7 +314,7 @@ impl Machine {
         self.join.restart(&mut self.view);
         self.addresses.restart(&mut self.out);
         self.indirect_probes = IndirectProbes::default();
-        self.out.forget_news();
+        self.out.clear_broadcasts();
         self.view.restart();
         self.heartbeats.make_due(self.view.now());
     }
@@ -344,7 +348,7 @@ impl Machine {
         if view.members().get(from).is_none() {
             return;
         }
-        let (message, leap) = leap::screen(from, message, view.wall());
+        let (message, leap) = leap::remove_out_of_range(from, message, view.wall());
         if leap.is_some_and(|leap| self.leaps.note(leap, view.now())) {
             view.mark_changed();
         }
@@ -425,7 +429,7 @@ impl Machine {
         if s.full && s.settled && self.join.receive_part(from, s) {
             // The member sent its ownership table, so this node's messages arrive. The table includes each member's timeout multiplier.
             self.send_check = SendCheck::default();
-            for (_, m) in view.touch_all() {
+            for (_, m) in view.all_local_state_mut() {
                 m.contact.learned_multiplier();
             }
             self.settle();
@@ -441,7 +445,7 @@ impl Machine {
         let (now, silence) = (self.view.now(), self.view.timers().silence);
         if status == Status::Unknown
             && incarnation == self.view.incarnation()
-            && let Some(m) = self.view.touch(from)
+            && let Some(m) = self.view.local_state_mut(from)
         {
             m.contact.reported_loss(now, silence);
         }
@@ -458,7 +462,11 @@ impl Machine {
         } else if incarnation < mine || status == Status::Unknown {
             out.introduce_to(from);
             view.request_tick();
-            if is_dead && self.send_check.called_dead(view, out, &mut self.rng, from) {
+            if is_dead
+                && self
+                    .send_check
+                    .handle_death_notice(view, out, &mut self.rng, from)
+            {
                 self.send_failed();
             }
         }
@@ -573,13 +581,15 @@ impl Machine {
     pub fn hears_from(&self, node: &NodeName) -> bool {
         let is_recent = |until| self.view.now() < until + self.view.timers().hold;
         let member = self.view.members().get(node);
-        member.is_some_and(|m| m.speaks() || m.held.is_some_and(is_recent))
+        member.is_some_and(|m| m.is_reachable() || m.held.is_some_and(is_recent))
     }
 
     /// Whether the messages from or to this member are lost.
     pub(crate) fn is_apart_from(&self, node: &NodeName) -> bool {
         let member = self.view.members().get(node);
-        member.is_some_and(|m| !m.speaks() || m.contact.misses_me(self.timers(), self.view.now()))
+        member.is_some_and(|m| {
+            !m.is_reachable() || m.contact.misses_me(self.timers(), self.view.now())
+        })
     }
 
     pub(crate) fn timers(&self) -> &Timers {
@@ -589,7 +599,8 @@ impl Machine {
     /// The other members whose agents run and whose messages arrive.
     pub(crate) fn alive(&self) -> impl Iterator<Item = &NodeName> {
         let others = self.view.live_others();
-        others.filter_map(|(name, m)| (m.status == Status::Alive && m.speaks()).then_some(name))
+        others
+            .filter_map(|(name, m)| (m.status == Status::Alive && m.is_reachable()).then_some(name))
     }
 
     /// Whether the member's agent is responding or only briefly away.

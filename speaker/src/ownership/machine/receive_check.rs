@@ -37,7 +37,7 @@ pub(super) struct ReceiveCheck {
 #[derive(Clone, Debug)]
 struct ReceiveFailure {
     /// When this node last told the others that it is eligible for nothing.
-    told: Duration,
+    last_notified: Duration,
     /// The VIPs that this node could announce without the receive failure, if known.
     eligible: Option<BTreeSet<IpAddr>>,
 }
@@ -67,7 +67,7 @@ impl ReceiveCheck {
     }
 
     /// Restarts the timer that detects a receive failure.
-    pub(super) fn forgive(&mut self, now: Duration) {
+    pub(super) fn reset_timer(&mut self, now: Duration) {
         self.last = now;
         self.probed = None;
     }
@@ -83,7 +83,7 @@ impl ReceiveCheck {
 
     /// Records a received packet. Returns true if it ends a receive failure, which restores this node's eligibility.
     pub(super) fn received(&mut self, view: &mut View, out: &mut Outbox) -> bool {
-        self.forgive(view.now());
+        self.reset_timer(view.now());
         let Some(failure) = self.failure.take() else {
             return false;
         };
@@ -116,7 +116,7 @@ impl ReceiveCheck {
         let timers = view.timers();
         let every = timers.heartbeat;
         if let Some(failure) = &self.failure {
-            return Some(failure.told + every * CALL_INTERVAL_HEARTBEATS);
+            return Some(failure.last_notified + every * CALL_INTERVAL_HEARTBEATS);
         }
         if !expects_heartbeats(view) {
             let since = self.probed.map_or(self.last, |(_, again)| again);
@@ -139,7 +139,7 @@ impl ReceiveCheck {
         }
         if let Some(failure) = &mut self.failure {
             // Repeat the empty eligibility list: other members may have missed it, and this node cannot receive their replies.
-            failure.told = now;
+            failure.last_notified = now;
             out.broadcast_list();
             // Keep probing: on a quiet LAN, no other packet would show that this node can receive again.
             out.push(Action::Call);
@@ -161,7 +161,7 @@ impl ReceiveCheck {
     pub(super) fn fail(&mut self, view: &mut View, out: &mut Outbox) {
         let list = view.own_list().filter(|_| view.has_own_list());
         self.failure = Some(ReceiveFailure {
-            told: view.now(),
+            last_notified: view.now(),
             eligible: list.map(|list| list.addresses().clone()),
         });
         eligibility::replace_own(view, out, &BTreeSet::new());

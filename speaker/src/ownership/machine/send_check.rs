@@ -33,7 +33,7 @@ struct DeathNotices {
 impl SendCheck {
     /// Handles a death notice for an incarnation that this node has already ended. Returns true at the moment when this proves that
     /// the node cannot send.
-    pub(super) fn called_dead(
+    pub(super) fn handle_death_notice(
         &mut self,
         view: &View,
         out: &mut Outbox,

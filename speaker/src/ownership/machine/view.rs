@@ -157,7 +157,7 @@ impl View {
     }
 
     /// A `State` of this node that carries nothing but a sign of life.
-    pub(super) fn blank(&self) -> State {
+    pub(super) fn empty_state(&self) -> State {
         State {
             incarnation: self.incarnation(),
             settled: self.is_settled(),
@@ -175,7 +175,7 @@ impl View {
             m.settled = false;
         });
         let now = self.now();
-        for (_, m) in self.members.touch_all() {
+        for (_, m) in self.members.all_local_state_mut() {
             m.contact.forget();
             m.watch.reset(now);
             m.anti_entropy.forget_mismatches();
@@ -214,7 +214,10 @@ impl View {
 
     /// How many nodes this node reaches, counting itself and nodes whose agents are briefly away.
     fn heard(&self) -> usize {
-        self.members.iter().filter(|(_, m)| m.speaks()).count()
+        self.members
+            .iter()
+            .filter(|(_, m)| m.is_reachable())
+            .count()
     }
 
     pub(super) fn hears_majority(&self) -> bool {
@@ -227,19 +230,20 @@ impl View {
 
     /// Whether the messages between this node and most of the others are lost, in one direction or both, though they are alive.
     pub(super) fn is_partitioned(&self) -> bool {
-        let is_lost = |m: &Member| !m.speaks() || m.contact.misses_me(&self.timers, self.now());
+        let is_lost =
+            |m: &Member| !m.is_reachable() || m.contact.misses_me(&self.timers, self.now());
         let lost = self.live_others().filter(|(_, m)| is_lost(m)).count();
         lost * 2 > self.live_others().count()
     }
 
     /// Mutable access to a member's local-only state: timers and suspicion.
-    pub(super) fn touch(&mut self, node: &NodeName) -> Option<&mut Member> {
-        self.members.touch(node)
+    pub(super) fn local_state_mut(&mut self, node: &NodeName) -> Option<&mut Member> {
+        self.members.local_state_mut(node)
     }
 
     /// Mutable access to every member's local-only state.
-    pub(super) fn touch_all(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
-        self.members.touch_all()
+    pub(super) fn all_local_state_mut(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
+        self.members.all_local_state_mut()
     }
 
     /// Changes a member and records the effect on VIP claims and heartbeat receivers.
@@ -269,7 +273,7 @@ impl View {
         }
         if before.live != after.live {
             self.dirty.extend(self.claims.of(node).copied());
-            self.claims.touch_those_of(node);
+            self.claims.mark_node_claims_touched(node);
         }
         if before.requests != after.requests {
             self.dirty.extend(self.claims.of(node).copied());
@@ -285,7 +289,7 @@ impl View {
 
     /// Records a message from this member.
     pub(super) fn heard_from(&mut self, node: &NodeName) {
-        if let Some(m) = self.members.touch(node) {
+        if let Some(m) = self.members.local_state_mut(node) {
             self.candidates_changed |= m.contact.is_lan_only();
             m.contact.heard_directly(self.clock.now);
             m.watch.reset(self.clock.now);
@@ -294,7 +298,7 @@ impl View {
 
     /// Records that a member answered on the LAN although its messages do not arrive. Returns true if that is new.
     pub(super) fn seen_on_lan(&mut self, node: &NodeName) -> bool {
-        let Some(m) = self.members.touch(node) else {
+        let Some(m) = self.members.local_state_mut(node) else {
             return false;
         };
         let is_new = !m.contact.is_lan_only();
@@ -310,7 +314,7 @@ impl View {
         let gone = names.filter(|n| **n != self.me && !all.contains(*n));
         for node in gone.cloned().collect::<Vec<_>>() {
             self.dirty.extend(self.claims.of(&node).copied());
-            self.claims.touch_those_of(&node);
+            self.claims.mark_node_claims_touched(&node);
             self.members.remove(&node);
         }
         for node in all {
@@ -346,7 +350,7 @@ impl View {
         };
         for addr in addrs {
             if *node == self.me || self.claims.claim(&addr).is_some_and(|c| c.node == *node) {
-                self.claims.touch([addr]);
+                self.claims.mark_touched([addr]);
                 self.changed = true;
             }
             self.dirty.insert(addr);

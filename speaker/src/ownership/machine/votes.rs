@@ -142,7 +142,7 @@ impl Votes {
                 ack: true,
                 vote: true,
                 claims: request.claims.clone(),
-                ..view.blank()
+                ..view.empty_state()
             };
             out.send_to_each(to, Message::State(state));
             true

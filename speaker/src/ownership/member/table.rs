@@ -67,7 +67,7 @@ impl Member {
     }
 
     /// Whether the member is live and its messages arrive.
-    pub(crate) fn speaks(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         self.live() && !self.contact.is_lan_only()
     }
 
@@ -200,12 +200,12 @@ impl Members {
     }
 
     /// Mutable access to a member, for local fields that the membership digest excludes (timers, suspicion).
-    pub(crate) fn touch(&mut self, name: &NodeName) -> Option<&mut Member> {
+    pub(crate) fn local_state_mut(&mut self, name: &NodeName) -> Option<&mut Member> {
         self.map.get_mut(name)
     }
 
     /// Mutable access to every member, for local fields that the membership digest excludes.
-    pub(crate) fn touch_all(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
+    pub(crate) fn all_local_state_mut(&mut self) -> impl Iterator<Item = (&NodeName, &mut Member)> {
         self.map.iter_mut()
     }
 
@@ -231,7 +231,7 @@ impl Members {
     }
 
     pub(crate) fn heard(&self, name: &NodeName) -> bool {
-        self.get(name).is_some_and(Member::speaks)
+        self.get(name).is_some_and(Member::is_reachable)
     }
 
     /// The precedence of a member's claims. A node that has just come back does not know what it claimed, so another claimant is

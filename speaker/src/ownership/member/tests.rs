@@ -43,7 +43,7 @@ fn silence_becomes_suspicion_and_then_death_only_when_others_confirm() {
     let judge = |multiplier, spared, suspicion: Option<(usize, usize)>, now| {
         let mut watch = Watch::default();
         watch.start(Duration::ZERO);
-        watch.spare(ms(spared));
+        watch.defer_death(ms(spared));
         if let Some((asked, silent)) = suspicion {
             let helpers: Vec<NodeName> = (0..asked).map(|i| format!("n{i}").into()).collect();
             watch.suspect(helpers.clone());

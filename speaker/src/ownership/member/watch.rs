@@ -93,7 +93,7 @@ impl Watch {
     }
 
     /// Prevents the member from being declared dead before `until`.
-    pub(crate) fn spare(&mut self, until: Duration) {
+    pub(crate) fn defer_death(&mut self, until: Duration) {
         self.spared_until = until;
     }
 

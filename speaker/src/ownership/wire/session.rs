@@ -139,7 +139,7 @@ impl Sessions {
             peers: BTreeMap::new(),
             names: BTreeMap::new(),
         };
-        sessions.boot = sessions.draw();
+        sessions.boot = sessions.random_token();
         sessions
     }
 
@@ -289,7 +289,7 @@ impl Sessions {
 
     /// Rejects a datagram without a valid anti-replay token, and sends its sender a challenge with a token.
     fn challenge(&mut self, from: NodeName, key: KeyId, header: &Header) -> Opened {
-        let fresh = self.draw();
+        let fresh = self.random_token();
         let mut opened = Opened {
             message: Some(Err(Rejected::Unproven)),
             replies: None,
@@ -366,7 +366,7 @@ impl Sessions {
     }
 
     /// An unpredictable number. It is never 0, which stands for "no token".
-    fn draw(&mut self) -> u64 {
+    fn random_token(&mut self) -> u64 {
         use sha2::{Digest, Sha256};
         self.drawn += 1;
         let hash: [u8; 32] = Sha256::new()

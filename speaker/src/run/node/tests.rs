@@ -99,7 +99,7 @@ fn a_long_list_is_taken_in_by_parts_and_nothing_is_decided_from_a_part() {
     }
     for part in 1..=3 {
         node.decide();
-        assert!(!node.is_taking_in());
+        assert!(!node.is_applying_changes());
         assert_eq!(
             node.layer2.responder().decided().count(),
             part * MAX_DECISIONS_PER_STEP
@@ -315,7 +315,7 @@ fn an_address_that_goes_while_a_long_list_is_taken_in_is_not_left_in_the_machine
         changes: vec![load_balancer(&format!("svc-{last}"), address(last + 1))],
         ..Batch::default()
     });
-    while node.is_taking_in() {
+    while node.is_applying_changes() {
         node.decide();
     }
     let expected = (0..last)
