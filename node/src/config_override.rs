@@ -18,7 +18,7 @@ pub(crate) struct ConfigOverride<Src> {
     given: Option<ProxyConfig>,
     /// The problems in the replacement configuration, which are appended to the source's problems.
     problems: Vec<Problem>,
-    began: bool,
+    has_initial_list: bool,
     /// Whether to accept a kube-proxy `mode` other than `ipvs` without reporting a problem.
     takes_any_mode: bool,
 }
@@ -34,7 +34,7 @@ impl<Src> ConfigOverride<Src> {
             replaces: given.is_some(),
             given,
             problems: problems.unwrap_or_default(),
-            began: false,
+            has_initial_list: false,
             takes_any_mode: false,
         }
     }
@@ -72,8 +72,8 @@ impl<Src> ConfigOverride<Src> {
         }
         let given = self.given.take().map(|c| Object::ProxyConfig(Box::new(c)));
         batch.changes.extend(given.map(Change::Upsert));
-        let first = !self.began;
-        self.began = true;
+        let first = !self.has_initial_list;
+        self.has_initial_list = true;
         if first && !self.problems.is_empty() {
             batch.problems.get_or_insert_default();
         }

@@ -18,7 +18,7 @@ pub(crate) fn raise() {
 }
 
 /// How many file descriptors the soft limit allows beyond the reserved ones.
-pub(crate) fn spare() -> usize {
+pub(crate) fn spare_files() -> usize {
     let soft = getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_SOFT_LIMIT, |(soft, _)| soft);
     usize::try_from(soft)
         .unwrap_or(usize::MAX)

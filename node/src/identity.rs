@@ -88,7 +88,7 @@ impl Identity {
     /// Recomputes this node's IPs. Prefers configured IPs that are on a `local` interface. Falls back to `routed`, the source IPs of the
     /// default routes, because the Node object may lag behind the interface or name a NAT address. If neither exists, the previous IP
     /// stays.
-    pub(crate) fn locate(&mut self, local: &BTreeSet<IpAddr>, routed: &[IpAddr]) {
+    pub(crate) fn refresh_node_ips(&mut self, local: &BTreeSet<IpAddr>, routed: &[IpAddr]) {
         let named = self.named.all().filter(|ip| local.contains(ip));
         let expected = |ip: &&IpAddr| {
             self.addresses
@@ -361,7 +361,7 @@ mod tests {
             let moved = found.named.all().ne(ips(&[named]));
             assert_eq!(found.follow(&node("a", named)), moved);
             assert!(!found.follow(&node("b", "192.0.2.9")));
-            found.locate(&ips(local).into_iter().collect(), &ips(routed));
+            found.refresh_node_ips(&ips(local).into_iter().collect(), &ips(routed));
             assert_eq!(found.addresses, ips(expected), "{local:?} {named}");
         }
         let mut config = named("a");

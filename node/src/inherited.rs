@@ -41,7 +41,7 @@ impl<Src> Inherited<Src> {
     ) -> Self {
         let answer = from.map(|client| {
             let (tell, answer) = watch::channel(Err("no answer yet".to_owned()));
-            tokio::spawn(ask(client, tell));
+            tokio::spawn(fetch_config_map(client, tell));
             answer
         });
         Self {
@@ -92,7 +92,7 @@ fn settings(text: &str, flags: Option<&Value>) -> Result<ParsedConfig, Box<Probl
     Ok((config, Vec::new()))
 }
 
-async fn ask(client: Client, tell: watch::Sender<ConfigMapText>) {
+async fn fetch_config_map(client: Client, tell: watch::Sender<ConfigMapText>) {
     let [namespace, name, key] = KUBEADM;
     let (maps, mut retry) = (
         Api::<ConfigMap>::namespaced(client, namespace),

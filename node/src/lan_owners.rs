@@ -36,7 +36,7 @@ pub(crate) struct LanOwners {
     has_majority: bool,
     /// The IP conflicts that were confirmed when this node was last in contact with a majority.
     confirmed: lease::ReportedOwners,
-    /// The unavailable IPs that `news` last returned.
+    /// The unavailable IPs that `take_changes` last returned.
     report: lease::ReportedOwners,
     /// The VIPs in use by LAN hosts, as [`LanOwners::hosts`] last returned them.
     hosts: BTreeSet<IpAddr>,
@@ -52,7 +52,7 @@ struct Observation {
 
 impl LanOwners {
     /// Records the IP conflicts in the speaker's VIP status changes.
-    pub(crate) fn hear(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
+    pub(crate) fn record(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
         for (ip, address) in changes {
             match address.as_ref().map(|a| (a.owned(), a.owner.is_some())) {
                 // Record only these kinds of conflicting IP owner. The allocator already knows all other kinds.
@@ -133,7 +133,7 @@ impl LanOwners {
     }
 
     /// Returns the unavailable IPs to report, if they changed since the last call.
-    pub(crate) fn news(&mut self, now: Instant) -> Option<&lease::ReportedOwners> {
+    pub(crate) fn take_changes(&mut self, now: Instant) -> Option<&lease::ReportedOwners> {
         self.expire(now);
         if self.has_majority {
             let passed = |observation: &Observation, at: Instant| {
@@ -180,7 +180,7 @@ mod tests {
             known: 1,
             live: ["a".into()].into(),
         };
-        owners.hear(&news(ip(1), None, true), start);
+        owners.record(&news(ip(1), None, true), start);
         assert_eq!(
             owners.hosts(start + YIELD_TO_HOST_DELAY),
             None,
@@ -205,7 +205,7 @@ mod tests {
             None,
             "the host still has it"
         );
-        owners.hear(&news(ip(1), None, false), start + YIELD_TO_HOST_DELAY);
+        owners.record(&news(ip(1), None, false), start + YIELD_TO_HOST_DELAY);
         assert_eq!(
             owners.hosts(start + YIELD_TO_HOST_DELAY),
             Some(&BTreeSet::new())
@@ -249,23 +249,27 @@ mod tests {
     }
 
     fn reported(owners: &mut LanOwners, now: Instant) -> Vec<IpAddr> {
-        owners.news(now);
+        owners.take_changes(now);
         owners.report.keys().copied().collect()
     }
 
     #[test]
     fn a_host_is_reported_for_a_while_after_nobody_asks_any_more() {
         let (mut owners, now) = (hearing(true), Instant::now());
-        owners.hear(&news(ip(1), None, true), now);
+        owners.record(&news(ip(1), None, true), now);
         assert!(reported(&mut owners, now).is_empty(), "it may be a member");
         assert_eq!(
-            owners.news(now + REPORT_DELAY),
+            owners.take_changes(now + REPORT_DELAY),
             Some(&[(ip(1), host())].into())
         );
-        assert_eq!(owners.news(now + REPORT_DELAY), None, "that is no news");
+        assert_eq!(
+            owners.take_changes(now + REPORT_DELAY),
+            None,
+            "that is no news"
+        );
         assert_eq!(reported(&mut owners, now + 2 * OWNER_TTL), [ip(1)]);
         let later = now + 2 * OWNER_TTL;
-        owners.hear(&Delta::from([(ip(1), None)]), later);
+        owners.record(&Delta::from([(ip(1), None)]), later);
         assert_eq!(reported(&mut owners, later + OWNER_TTL / 2), [ip(1)]);
         assert!(reported(&mut owners, later + OWNER_TTL).is_empty());
     }
@@ -273,15 +277,15 @@ mod tests {
     #[test]
     fn an_owner_that_was_found_for_a_moment_only_is_not_reported() {
         let (mut owners, now) = (hearing(true), Instant::now());
-        owners.hear(&news(ip(1), None, true), now);
-        owners.hear(&Delta::from([(ip(1), None)]), now + REPORT_DELAY / 2);
+        owners.record(&news(ip(1), None, true), now);
+        owners.record(&Delta::from([(ip(1), None)]), now + REPORT_DELAY / 2);
         assert!(reported(&mut owners, now + 2 * REPORT_DELAY).is_empty());
     }
 
     #[test]
     fn a_node_that_hears_few_members_reports_no_new_host() {
         let (mut owners, now) = (hearing(false), Instant::now());
-        owners.hear(&news(ip(1), None, true), now);
+        owners.record(&news(ip(1), None, true), now);
         owners.reserved(&Arc::new([(ip(2), Owner::Gateway)].into()));
         assert_eq!(reported(&mut owners, now + REPORT_DELAY), [ip(2)]);
     }
@@ -289,9 +293,9 @@ mod tests {
     #[test]
     fn an_address_that_a_member_announces_is_nobody_elses() {
         let (mut owners, now) = (hearing(true), Instant::now());
-        owners.hear(&news(ip(1), None, true), now);
+        owners.record(&news(ip(1), None, true), now);
         assert_eq!(reported(&mut owners, now + REPORT_DELAY), [ip(1)]);
-        owners.hear(&news(ip(1), Some("a"), false), now);
+        owners.record(&news(ip(1), Some("a"), false), now);
         assert!(reported(&mut owners, now + REPORT_DELAY).is_empty());
     }
 
@@ -299,7 +303,7 @@ mod tests {
     fn a_host_that_answers_for_everything_does_not_use_up_a_pool() {
         let (mut owners, now) = (hearing(true), Instant::now());
         for n in 0..1000_u32 {
-            owners.hear(&news(IpAddr::V4(n.into()), None, true), now);
+            owners.record(&news(IpAddr::V4(n.into()), None, true), now);
         }
         assert_eq!(
             reported(&mut owners, now + REPORT_DELAY).len(),

@@ -50,7 +50,7 @@ pub struct Observed {
     touched: BTreeSet<ObjectKey>,
     problems: Vec<Problem>,
     /// Whether the initial list of objects has arrived.
-    began: bool,
+    has_initial_list: bool,
     strays: StrayAddresses,
     foreign: ForeignStatuses,
     keeps_foreign: watch::Receiver<bool>,
@@ -61,7 +61,7 @@ pub struct Observed {
     node_uid: Option<String>,
     lan_owners: LanOwners,
     /// Publishes the IP conflicts that this node detects, for the controller.
-    tell: watch::Sender<lease::ReportedOwners>,
+    conflict_sender: watch::Sender<lease::ReportedOwners>,
 }
 
 impl Observed {
@@ -72,14 +72,14 @@ impl Observed {
             allocator: Allocator::new(Assignments::new()),
             touched: BTreeSet::new(),
             problems: Vec::new(),
-            began: false,
+            has_initial_list: false,
             strays: StrayAddresses::default(),
             foreign: ForeignStatuses::default(),
             keeps_foreign: watch::channel(false).1,
             me: String::new(),
             node_uid: None,
             lan_owners: LanOwners::default(),
-            tell: watch::Sender::default(),
+            conflict_sender: watch::Sender::default(),
         }
     }
 
@@ -91,7 +91,7 @@ impl Observed {
 
     /// Sets the channel on which detected IP conflicts are published for the controller.
     pub fn telling(mut self, tell: watch::Sender<lease::ReportedOwners>) -> Self {
-        self.tell = tell;
+        self.conflict_sender = tell;
         self
     }
 
@@ -120,11 +120,11 @@ impl Observed {
 
     /// Publishes and applies this node's detected IP conflicts, if they changed.
     fn find(&mut self, now: Instant) {
-        let Some(new) = self.lan_owners.news(now) else {
+        let Some(new) = self.lan_owners.take_changes(now) else {
             return;
         };
         let before = self.state.problems().to_vec();
-        let old = self.tell.send_replace(new.clone());
+        let old = self.conflict_sender.send_replace(new.clone());
         for addr in old.keys().filter(|addr| !new.contains_key(*addr)) {
             self.state.set_found(*addr, None);
         }
@@ -152,7 +152,7 @@ impl Observed {
 
     /// Applies `changes`, and updates the predicted IP assignments for affected Services that have no VIP.
     fn follow(&mut self, changes: &[Change]) {
-        let dirty = self.take_in(changes);
+        let dirty = self.apply_changes(changes);
         self.decide(&dirty);
     }
 
@@ -162,7 +162,7 @@ impl Observed {
     }
 
     /// Applies `changes`, and adopts the VIPs in Service statuses. Returns the Services that the allocator must evaluate again.
-    fn take_in(&mut self, changes: &[Change]) -> Dirty {
+    fn apply_changes(&mut self, changes: &[Change]) -> Dirty {
         let services = |change: &Change| match change {
             Change::Upsert(Object::Service(service)) => Some(service.key.clone()),
             Change::Remove(Kind::Service, key) => Some(key.clone()),
@@ -172,18 +172,20 @@ impl Observed {
         let before: Vec<(ObjectKey, bool)> = keys
             .into_iter()
             .map(|key| {
-                let gave = self.given(&key).is_some();
+                let gave = self.status_assignment(&key).is_some();
                 (key, gave)
             })
             .collect();
         self.state.apply_all(changes);
         let mut dirty = self.state.take_dirty();
         for (key, gave) in before {
-            let given = self.given(&key);
+            let given = self.status_assignment(&key);
             // Keep the predicted IP assignment until the Service's status has a VIP.
             if given.is_some() || gave {
                 for other in self.allocator.observe(&key, given) {
-                    if self.given(&other).is_none() && self.state.services().contains_key(&other) {
+                    if self.status_assignment(&other).is_none()
+                        && self.state.services().contains_key(&other)
+                    {
                         self.allocator.observe(&other, None);
                         dirty.services.insert(other);
                     }
@@ -199,7 +201,7 @@ impl Observed {
     }
 
     /// The IP assignment in a Service's status, if our controller is responsible for the Service.
-    fn given(&self, key: &ObjectKey) -> Option<Assignment> {
+    fn status_assignment(&self, key: &ObjectKey) -> Option<Assignment> {
         let service = self.state.services().get(key)?;
         shown(service, self.state.settings().class.as_deref())
     }
@@ -237,14 +239,14 @@ impl Observed {
             ),
         };
         Allocation {
-            service: Arc::clone(self.strays.seen(service)),
+            service: Arc::clone(self.strays.delivered(service)),
             pool: pool.map(|p| p.key.name().into()),
             reason,
             message,
         }
     }
 
-    fn tell(&mut self, problems: Vec<Problem>) {
+    fn set_problems(&mut self, problems: Vec<Problem>) {
         for line in lines(only_in(&problems, &self.problems)) {
             warn!("{line}");
         }
@@ -262,11 +264,11 @@ impl Authority for Observed {
         self.foreign.hide(&mut batch.changes, class, true);
         if let Some(problems) = batch.problems {
             self.state.set_unreadable(&problems);
-            self.tell(problems);
+            self.set_problems(problems);
         }
         let before = self.state.problems().to_vec();
-        let earlier = if std::mem::replace(&mut self.began, true) {
-            self.strays.earlier(&self.state, &batch.changes)
+        let earlier = if std::mem::replace(&mut self.has_initial_list, true) {
+            self.strays.previous_versions(&self.state, &batch.changes)
         } else {
             // Record the existing VIPs, so that this node resolves overlapping pools as the controller does.
             let class = self.state.settings().class.as_deref();
@@ -274,13 +276,14 @@ impl Authority for Observed {
             self.state.used(&adopted);
             None
         };
-        let dirty = self.take_in(&batch.changes);
+        let dirty = self.apply_changes(&batch.changes);
         // The first allocator run covers all Services and only yields explanations. Defer it to `touched`, so that it does not delay
         // traffic.
         if earlier.is_some() {
             self.decide(&dirty);
         }
-        self.strays.sift(&self.state, &earlier, &mut batch.changes);
+        self.strays
+            .filter_changes(&self.state, &earlier, &mut batch.changes);
         self.warn_of_pools(&before);
         for change in &batch.changes {
             if let Change::Upsert(Object::Node(node)) = change
@@ -312,7 +315,7 @@ impl Authority for Observed {
     }
 
     fn addresses(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) -> Effects {
-        self.lan_owners.hear(changes, now);
+        self.lan_owners.record(changes, now);
         Effects::default()
     }
 
@@ -328,7 +331,7 @@ impl Authority for Observed {
         }
         self.find(now);
         let keeps = *self.keeps_foreign.borrow();
-        if std::mem::replace(&mut self.foreign.are_kept, keeps) != keeps && self.began {
+        if std::mem::replace(&mut self.foreign.are_kept, keeps) != keeps && self.has_initial_list {
             let batch = Batch {
                 changes: self.foreign.originals(),
                 ..Batch::default()
@@ -349,7 +352,7 @@ impl Authority for Observed {
     }
 
     fn touched(&mut self) -> BTreeSet<ObjectKey> {
-        if self.began {
+        if self.has_initial_list {
             self.decide(&Dirty::default());
         }
         std::mem::take(&mut self.touched)

@@ -76,7 +76,7 @@ pub(crate) fn watch(
         loop {
             tokio::select! {
                 () = tell.closed() => return,
-                () = ordered(&mut events) => {}
+                () = wait_for_change(&mut events) => {}
                 Ok(()) = served.changed() => {}
                 () = tokio::time::sleep(pause) => {}
             }
@@ -116,7 +116,7 @@ fn events(state: &Path) -> io::Result<Events> {
 }
 
 /// Waits until the drain or rebalance file may have changed. Cancel safe.
-async fn ordered(events: &mut Option<Events>) {
+async fn wait_for_change(events: &mut Option<Events>) {
     let Some(stream) = events else {
         return std::future::pending().await;
     };
@@ -189,7 +189,7 @@ mod tests {
         ] {
             let mut events = events(state).ok();
             set(state, file, given.then(String::new)).unwrap();
-            tokio::time::timeout(Duration::from_secs(60), ordered(&mut events))
+            tokio::time::timeout(Duration::from_secs(60), wait_for_change(&mut events))
                 .await
                 .unwrap();
             assert!(events.is_some());

@@ -77,7 +77,7 @@ impl HealthHistory {
     }
 
     /// Records a health check's HTTP status, or `None` for no response. Returns whether the proxy counts as healthy.
-    fn hear(&mut self, code: Option<u16>, now: Instant) -> bool {
+    fn record(&mut self, code: Option<u16>, now: Instant) -> bool {
         let Some(code) = code else {
             let since = *self.silent_since.get_or_insert(now);
             let in_time = now.saturating_duration_since(since) < SILENCE_TIMEOUT;
@@ -112,8 +112,8 @@ pub(crate) async fn watch(at: SocketAddr) -> watch::Receiver<bool> {
     tokio::spawn(async move {
         let mut answers = HealthHistory::default();
         while !tell.is_closed() {
-            let asked = tokio::time::timeout(HEALTH_CHECK_INTERVAL, ask(at)).await;
-            let now = answers.hear(asked.ok().flatten(), Instant::now());
+            let asked = tokio::time::timeout(HEALTH_CHECK_INTERVAL, healthz_status(at)).await;
+            let now = answers.record(asked.ok().flatten(), Instant::now());
             let changed = *tell.borrow() != now;
             if changed {
                 tell.send_replace(now);
@@ -146,7 +146,7 @@ pub(crate) fn checks() -> (mpsc::Sender<Check>, mpsc::Receiver<IpAddr>) {
         {
             let tell = tell.clone();
             tokio::spawn(async move {
-                if tokio::time::timeout(ENDPOINT_SYNC_TIMEOUT, served(&ports))
+                if tokio::time::timeout(ENDPOINT_SYNC_TIMEOUT, wait_until_serving(&ports))
                     .await
                     .is_err()
                 {
@@ -164,9 +164,9 @@ pub(crate) fn checks() -> (mpsc::Sender<Check>, mpsc::Receiver<IpAddr>) {
     (checks, checked)
 }
 
-async fn served(ports: &[SocketAddr]) {
+async fn wait_until_serving(ports: &[SocketAddr]) {
     for port in ports {
-        while ask(*port).await == Some(503) {
+        while healthz_status(*port).await == Some(503) {
             tokio::time::sleep(ENDPOINT_POLL_INTERVAL).await;
         }
     }
@@ -232,7 +232,7 @@ pub(crate) async fn rules_of_kube_proxy() -> Option<Leftovers> {
 }
 
 /// Requests `/healthz` and returns the HTTP status, or `None` on failure.
-async fn ask(at: SocketAddr) -> Option<u16> {
+async fn healthz_status(at: SocketAddr) -> Option<u16> {
     Some(get(at, "/healthz", 0).await.ok()?.status().as_u16())
 }
 
@@ -259,7 +259,7 @@ mod tests {
         let (mut answers, start) = (HealthHistory::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(
-            answers.hear(None, at(0)) && answers.hear(None, at(1000)),
+            answers.record(None, at(0)) && answers.record(None, at(1000)),
             "it has no such port"
         );
         assert_eq!(
@@ -281,7 +281,7 @@ mod tests {
             (None, 1070, false),
             (Some(200), 1071, true),
         ] {
-            assert_eq!(answers.hear(code, at(second)), well, "{second}");
+            assert_eq!(answers.record(code, at(second)), well, "{second}");
             assert_eq!(answers.pause(at(second)), HEALTH_CHECK_INTERVAL);
         }
     }
@@ -303,7 +303,7 @@ mod tests {
                 assert_eq!(&request, b"GET /healthz HTT");
                 stream.write_all(answer.as_bytes()).await.unwrap();
             };
-            let (asked, ()) = tokio::join!(ask(at), serve);
+            let (asked, ()) = tokio::join!(healthz_status(at), serve);
             assert_eq!(asked, code, "{answer}");
         }
     }

@@ -161,9 +161,7 @@ pub(crate) async fn start(
                 tokio::spawn(stale_rules::log_kube_proxy(snapshot, removes));
             }
             if launch.replaces_kube_proxy {
-                tokio::spawn(stale_rules::remove_those_of_kube_proxy(
-                    part.snapshot.clone(),
-                ));
+                tokio::spawn(stale_rules::remove_kube_proxy_rules(part.snapshot.clone()));
             }
             (Some(part), Some(programmed))
         }

@@ -18,7 +18,11 @@ pub(crate) struct PoolFilter {
 
 impl PoolFilter {
     /// Rewrites `changes` so that the consumer sees only pools of the kind `in_force`, or all pools if that is `None`.
-    pub(crate) fn pass(&mut self, mut changes: Vec<Change>, in_force: Option<Kind>) -> Vec<Change> {
+    pub(crate) fn filter_changes(
+        &mut self,
+        mut changes: Vec<Change>,
+        in_force: Option<Kind>,
+    ) -> Vec<Change> {
         let has_pools = |kind| matches!(kind, Kind::IpAddressPool | Kind::LegacyConfig);
         let mut is_stale = self.in_force != in_force;
         self.in_force = in_force;
@@ -74,12 +78,15 @@ mod tests {
         let gone = Change::Remove(Kind::LegacyConfig, key("config"));
         let mut filter = PoolFilter::default();
         assert_eq!(
-            filter.pass(vec![new.clone(), old.clone()], Some(Kind::LegacyConfig)),
+            filter.filter_changes(vec![new.clone(), old.clone()], Some(Kind::LegacyConfig)),
             [old]
         );
-        assert_eq!(filter.pass(Vec::new(), Some(Kind::LegacyConfig)), []);
         assert_eq!(
-            filter.pass(vec![gone.clone()], Some(Kind::IpAddressPool)),
+            filter.filter_changes(Vec::new(), Some(Kind::LegacyConfig)),
+            []
+        );
+        assert_eq!(
+            filter.filter_changes(vec![gone.clone()], Some(Kind::IpAddressPool)),
             [new, gone]
         );
     }

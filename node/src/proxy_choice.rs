@@ -44,12 +44,12 @@ impl ProxyChoice {
             return Self::of(mode).await;
         }
         if let Some(datapath) = datapath_in_use(state, net).await? {
-            return Ok(Self::because(datapath, "this node already uses it"));
+            return Ok(Self::with_reason(datapath, "this node already uses it"));
         }
         let ipvs = dry_run(Kind::Ipvs, state, net).await;
         if ipvs.is_ok() && filters_input().await? {
             let cause = "a host firewall filters INPUT, where IPVS receives its requests";
-            return Ok(Self::because(Kind::Nftables, cause));
+            return Ok(Self::with_reason(Kind::Nftables, cause));
         }
         Self::automatic(ipvs)
     }
@@ -61,16 +61,16 @@ impl ProxyChoice {
 
     fn automatic(has_ipvs: Result<(), KernelError>) -> Result<Self, KernelError> {
         match has_ipvs {
-            Ok(()) => Ok(Self::because(Kind::Ipvs, "the kernel supports it")),
+            Ok(()) => Ok(Self::with_reason(Kind::Ipvs, "the kernel supports it")),
             Err(KernelError::Missing { what, .. }) => {
                 let cause = format!("the kernel cannot load {what}");
-                Ok(Self::because(Kind::Nftables, &cause))
+                Ok(Self::with_reason(Kind::Nftables, &cause))
             }
             Err(error) => Err(error),
         }
     }
 
-    fn because(datapath: Kind, cause: &str) -> Self {
+    fn with_reason(datapath: Kind, cause: &str) -> Self {
         let mut choice = Self::named(Some(datapath));
         let reason = format!("--proxy auto chose {}, because {cause}", choice.name());
         // Leak the string, because `reason` is `'static`. An agent chooses its datapath only at startup.

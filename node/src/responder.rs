@@ -19,7 +19,7 @@ pub(crate) struct StatusResponder {
 
 impl StatusResponder {
     /// Queues a status request.
-    pub(crate) fn ask(&mut self, request: StatusRequest) {
+    pub(crate) fn enqueue(&mut self, request: StatusRequest) {
         // Drop the requests of clients that have disconnected.
         self.waiting.retain(|request| !request.is_closed());
         self.waiting.push(request);
@@ -31,7 +31,7 @@ impl StatusResponder {
     }
 
     /// Answers all waiting requests with this status.
-    pub(crate) fn give(&mut self, status: impl serde::Serialize + Send + 'static) {
+    pub(crate) fn respond(&mut self, status: impl serde::Serialize + Send + 'static) {
         let requests = std::mem::take(&mut self.waiting);
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let text: Arc<[u8]> = serde_json::to_vec(&status).unwrap_or_default().into();
@@ -43,7 +43,7 @@ impl StatusResponder {
     }
 
     /// Waits until the current response has been serialised and sent. Never returns if there is none.
-    pub(crate) async fn given(&mut self) {
+    pub(crate) async fn response_sent(&mut self) {
         match &mut self.writing {
             Some(writing) => {
                 let _ = writing.await;
@@ -81,21 +81,21 @@ mod tests {
     async fn one_status_is_made_for_all_who_ask_while_another_is_being_written() {
         let mut responder = StatusResponder::default();
         let (first, first_answer) = oneshot::channel();
-        responder.ask(first);
+        responder.enqueue(first);
         assert!(responder.is_due());
-        responder.give(status("1"));
+        responder.respond(status("1"));
         let mut later = Vec::new();
         for _ in 0..1000 {
             let (request, answer) = oneshot::channel();
-            responder.ask(request);
+            responder.enqueue(request);
             later.push(answer);
             assert!(!responder.is_due(), "nothing is made while one is written");
         }
-        responder.given().await;
+        responder.response_sent().await;
         let text = String::from_utf8(first_answer.await.unwrap().to_vec()).unwrap();
         assert!(text.contains(r#""version":"1""#), "{text}");
         assert!(responder.is_due());
-        responder.give(status("2"));
+        responder.respond(status("2"));
         assert!(!responder.is_due());
         for answer in later {
             let text = String::from_utf8(answer.await.unwrap().to_vec()).unwrap();
@@ -107,7 +107,7 @@ mod tests {
     async fn those_who_left_are_not_waited_for() {
         let mut responder = StatusResponder::default();
         for _ in 0..1000 {
-            responder.ask(oneshot::channel().0);
+            responder.enqueue(oneshot::channel().0);
         }
         assert!(responder.waiting.len() <= 1);
     }

@@ -126,25 +126,25 @@ pub(crate) async fn run<A: Authority>(
                 ended.map_err(Error::failed)??;
                 break Stop::Restart;
             }
-            Some(request) = node.requests.recv() => node.responder.ask(request),
-            () = node.responder.given() => {}
+            Some(request) = node.requests.recv() => node.responder.enqueue(request),
+            () = node.responder.response_sent() => {}
             batch = node.source.recv() => match batch {
                 Some(batch) => node.apply(batch),
                 None => break Stop::Restart,
             },
-            Ok(()) = node.parts.interfaces.changed() => node.locate(),
+            Ok(()) = node.parts.interfaces.changed() => node.refresh_node_ips(),
             Ok(()) = speaker.snapshot.changed() => node.update_view(),
             () = speaker.addresses.changed() => node.update_vips(),
-            () = node.parts.bgp.routes.changed() => node.status.touch().routes(node.parts.bgp.routes.take()),
+            () = node.parts.bgp.routes.changed() => node.status.mark_dirty().routes(node.parts.bgp.routes.take()),
             Ok(()) = node.parts.bgp.snapshot.changed() => {
-                node.status.touch();
+                node.status.mark_dirty();
                 let aggregates = node.parts.bgp.snapshot.borrow_and_update().aggregates.clone();
                 node.proxy_feed.set(|nodes| &mut nodes.aggregates, &aggregates);
             }
             () = or_pending(services.map(|services| services.changed())) => {
                 let changes = services.map(|services| services.take()).unwrap_or_default();
                 node.listeners.update_services(&changes);
-                node.status.touch().proxied(changes);
+                node.status.mark_dirty().proxied(changes);
             }
             Some((from, bytes)) = speaker.from_members.recv() => {
                 node.step(|authority, now| authority.received(from.as_str().into(), bytes, now));
@@ -162,7 +162,7 @@ pub(crate) async fn run<A: Authority>(
             let status = node
                 .status
                 .collect(&node.parts, &node.listeners, &mut node.authority);
-            node.responder.give(status);
+            node.responder.respond(status);
         }
     };
     node.stop(why).await
@@ -215,7 +215,7 @@ impl<A: Authority> Node<A> {
     }
 
     fn tick_interval(&self) -> Duration {
-        if self.status.is_touched() || self.authority.is_waiting() {
+        if self.status.is_dirty() || self.authority.is_waiting() {
             TICK_INTERVAL
         } else {
             IDLE_TICK_INTERVAL
@@ -239,7 +239,7 @@ impl<A: Authority> Node<A> {
             self.update_members(&[]);
         }
         if self.has_moved() {
-            self.locate();
+            self.refresh_node_ips();
         }
         self.proxy_feed.tick(now);
         self.step(A::tick);
@@ -247,7 +247,7 @@ impl<A: Authority> Node<A> {
 
     /// Passes the speaker's view of the members and the LAN to the proxy and the IP assignment authority.
     fn update_view(&mut self) {
-        self.status.touch();
+        self.status.mark_dirty();
         // Clone the snapshot, because the speaker blocks while it is borrowed.
         let snapshot = self.parts.speaker.snapshot.borrow_and_update().clone();
         self.proxy_feed.set(|nodes| &mut nodes.lans, &snapshot.lans);
@@ -266,7 +266,7 @@ impl<A: Authority> Node<A> {
         let changes = self.parts.speaker.addresses.take();
         self.proxy_feed.update_vips(&changes, Instant::now());
         self.step(|authority, now| authority.addresses(&changes, now));
-        self.status.touch().addresses(changes);
+        self.status.mark_dirty().addresses(changes);
     }
 
     /// Applies changes to the member list, and distributes the list if it differs.
@@ -288,17 +288,17 @@ impl<A: Authority> Node<A> {
             self.parts.speaker.members.send_replace(members);
         }
         if moved {
-            self.locate()
+            self.refresh_node_ips()
         } else {
             self.listeners.bind(&self.parts, &self.identity)
         }
     }
 
     /// Finds this node's IPs again, for the proxy and the health checks.
-    fn locate(&mut self) {
+    fn refresh_node_ips(&mut self) {
         if self.parts.proxy.is_some() {
             let local = self.parts.interfaces.borrow_and_update().addresses.clone();
-            self.identity.locate(&local, &default_sources());
+            self.identity.refresh_node_ips(&local, &default_sources());
             self.proxy_feed.set_node_ips(nodes(&self.identity));
         }
         self.listeners.bind(&self.parts, &self.identity);

@@ -43,7 +43,7 @@ impl Signals {
     }
 
     /// Awaits a startup step. Returns `None` if a shutdown signal arrives first.
-    pub(crate) async fn unless<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_stopped<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             (signal, _) = self.stop() => {
                 tracing::info!(signal, "stopping before startup completed; programmed rules stay in place");

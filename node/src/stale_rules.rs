@@ -171,7 +171,7 @@ pub(crate) async fn log_kube_proxy(mut proxy: watch::Receiver<Snapshot>, removes
 }
 
 /// Removes kube-proxy's rules after the first sync of ferrolb's proxy. The proxy reports any rules that remain.
-pub(crate) async fn remove_those_of_kube_proxy(mut proxy: watch::Receiver<Snapshot>) {
+pub(crate) async fn remove_kube_proxy_rules(mut proxy: watch::Receiver<Snapshot>) {
     if proxy.wait_for(|proxy| proxy.passed).await.is_ok()
         && let Ok(mut kube_proxy) = KubeProxy::open()
         && let Ok(found) = kube_proxy.find().await

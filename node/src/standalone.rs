@@ -69,7 +69,7 @@ pub(crate) struct Standalone<S> {
     /// The Services as last delivered to the proxy and the speaker, with their assigned IPs.
     shown: BTreeMap<ObjectKey, Arc<Service>>,
     /// Whether the initial list of objects has arrived.
-    began: bool,
+    has_initial_list: bool,
     log: ProblemLog,
     faults: Faults,
     me: Name,
@@ -104,7 +104,7 @@ impl<S: Store> Standalone<S> {
             uncompared: BTreeSet::new(),
             could_agree: (false, false),
             shown: BTreeMap::new(),
-            began: false,
+            has_initial_list: false,
             log: ProblemLog::default(),
             faults: Faults::default(),
             me: me.into(),
@@ -157,10 +157,10 @@ impl<S: Store> Standalone<S> {
 
     /// Reruns the allocator if the IP conflicts that members report have changed.
     fn find(&mut self, now: Instant) -> Option<Effects> {
-        if let Some(found) = self.lan_owners.news(now) {
+        if let Some(found) = self.lan_owners.take_changes(now) {
             self.reports.own(found, now);
         }
-        let news = self.reports.news(now);
+        let news = self.reports.take_changes(now);
         if news.is_empty() {
             return None;
         }
@@ -216,12 +216,14 @@ impl<S: Store> Standalone<S> {
                     Action::Persist(saved) => {
                         self.store.save(saved);
                         let end = self.store.try_saved();
-                        events.extend(end.map(|end| self.ended(end)));
+                        events.extend(end.map(|end| self.write_result_event(end)));
                     }
                     Action::Stalled => self.faults.failed(&StoreError::Stalled {
                         path: self.store.folder().to_owned(),
                     }),
-                    Action::Leapt { from, round } => self.faults.jumped(from, round, now),
+                    Action::Leapt { from, round } => {
+                        self.faults.record_round_jump(from, round, now)
+                    }
                     Action::Agreed(table) => self.agree(table, changes),
                     Action::Lead { ballot, base } => {
                         info!("this node allocates addresses");
@@ -239,7 +241,7 @@ impl<S: Store> Standalone<S> {
                         });
                     }
                     Action::Follow => self.leading = None,
-                    Action::Found { from, text } => self.reports.hear(from, &text, now),
+                    Action::Found { from, text } => self.reports.record(from, &text, now),
                     Action::Manifests { from, message } => {
                         let answer = self.comparison.receive(&from, message);
                         send.extend(answer.map(|m| (from, Message::Manifests(m).encode())));
@@ -253,10 +255,10 @@ impl<S: Store> Standalone<S> {
     }
 
     /// Turns the result of a disk write into an event for the Paxos state machine.
-    fn ended(&mut self, end: Result<(), StoreError>) -> Event {
+    fn write_result_event(&mut self, end: Result<(), StoreError>) -> Event {
         match end {
             Ok(()) => {
-                self.faults.worked();
+                self.faults.clear_disk_fault();
                 Event::Persisted
             }
             Err(error) => {
@@ -295,7 +297,7 @@ impl<S: Store> Standalone<S> {
                     }
                 }
             }
-            self.show(key, changes);
+            self.deliver_service(key, changes);
         }
     }
 
@@ -307,7 +309,7 @@ impl<S: Store> Standalone<S> {
     }
 
     /// Appends the Service with its agreed IPs, or its removal, to `changes` if that differs from the last delivered version.
-    fn show(&mut self, key: &ObjectKey, changes: &mut Vec<Change>) {
+    fn deliver_service(&mut self, key: &ObjectKey, changes: &mut Vec<Change>) {
         self.touched.insert(key.clone());
         self.uncompared.insert(key.clone());
         let Some(service) = self.state.services().get(key) else {
@@ -356,7 +358,7 @@ impl<S: Store> Standalone<S> {
                 }
             }
         }
-        if self.agreed.version != Version::default() && self.began {
+        if self.agreed.version != Version::default() && self.has_initial_list {
             let all = self.waiting.take().unwrap_or_default();
             effects.proxy = Some(all.into_values().map(Change::Upsert).collect());
         }
@@ -370,17 +372,19 @@ impl<S: Store> Authority for Standalone<S> {
             self.state.set_unreadable(problems);
         }
         self.log.source(batch.problems, batch.origins, now);
-        self.began = true;
+        self.has_initial_list = true;
         self.update(|state| state.apply_all(&batch.changes));
         self.log.changes(&batch.changes);
         self.comparison.source(&batch.changes);
         let mut changes = Vec::new();
         for change in batch.changes {
             match change {
-                Change::Upsert(Object::Service(service)) => self.show(&service.key, &mut changes),
+                Change::Upsert(Object::Service(service)) => {
+                    self.deliver_service(&service.key, &mut changes)
+                }
                 Change::Remove(Kind::Service, key) => {
                     self.state.await_majority([&key].into_iter());
-                    self.show(&key, &mut changes);
+                    self.deliver_service(&key, &mut changes);
                 }
                 other => changes.push(other),
             }
@@ -397,7 +401,7 @@ impl<S: Store> Authority for Standalone<S> {
     }
 
     fn addresses(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) -> Effects {
-        self.lan_owners.hear(changes, now);
+        self.lan_owners.record(changes, now);
         Effects::default()
     }
 
@@ -421,7 +425,7 @@ impl<S: Store> Authority for Standalone<S> {
     }
 
     fn wrote(&mut self, end: Result<(), StoreError>, now: Instant) -> Effects {
-        let event = self.ended(end);
+        let event = self.write_result_event(end);
         self.step(event, now)
     }
 
@@ -435,11 +439,11 @@ impl<S: Store> Authority for Standalone<S> {
         let digests = self.comparison.tick(now).map(Message::Manifests);
         let mut effects = if let Some(effects) = self.find(now) {
             effects
-        } else if self.began && self.keep_until.is_some_and(|until| now >= until) {
+        } else if self.has_initial_list && self.keep_until.is_some_and(|until| now >= until) {
             self.keep_until = None;
             self.state.free_absent(self.allocator.assignments());
             self.decide(now, Vec::new())
-        } else if self.began && (self.allocator.advance(now) || self.confirm()) {
+        } else if self.has_initial_list && (self.allocator.advance(now) || self.confirm()) {
             self.decide(now, Vec::new())
         } else {
             self.step(Event::Tick, now)
@@ -462,7 +466,8 @@ impl<S: Store> Authority for Standalone<S> {
         let (reason, message) = match self.allocator.outcomes().get(service) {
             None => (Reason::NotSettled, ""),
             Some(outcome)
-                if outcome.reason == Reason::Allocated && explain::lacks(wanted, given) =>
+                if outcome.reason == Reason::Allocated
+                    && explain::differs_from_agreed(wanted, given) =>
             {
                 explain::not_agreed(self.can_agree())
             }

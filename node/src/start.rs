@@ -163,7 +163,7 @@ async fn from_cluster(
 ) -> Result<(), Error> {
     let config = given.as_ref().map(|(config, _)| config);
     let access = access(args, config);
-    let Some(connection) = signals.unless(access.connect()).await else {
+    let Some(connection) = signals.unless_stopped(access.connect()).await else {
         return Ok(());
     };
     let connection = connection.map_err(Error::failed)?;
@@ -252,7 +252,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let name = name.to_string_lossy().into_owned();
     let me = args.node_name.as_ref().unwrap_or(&name);
     let first = waiting::first(&mut source, &mut requests, me, proxy);
-    let Some(first) = signals.unless(first).await.flatten() else {
+    let Some(first) = signals.unless_stopped(first).await.flatten() else {
         return Ok(());
     };
     let config = first.changes.iter().find_map(|c| match c {
@@ -284,7 +284,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let (healthz, metrics) = ports(args, config.as_ref());
     let [healthz, metrics] = [healthz, metrics].map(|at| at.filter(|at| launch.may_open(*at)));
     let mut health_server = HealthServer::at(healthz);
-    let Some(authority) = signals.unless(authority(identity.me())).await else {
+    let Some(authority) = signals.unless_stopped(authority(identity.me())).await else {
         return Ok(());
     };
     let authority = authority?;
@@ -314,7 +314,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
         config.clone(),
         &mut tasks,
     );
-    let Some(parts) = signals.unless(parts).await else {
+    let Some(parts) = signals.unless_stopped(parts).await else {
         return Ok(());
     };
     let parts = parts?;

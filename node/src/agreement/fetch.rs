@@ -20,10 +20,10 @@ pub(super) struct Fetch {
     parts: Vec<Option<Vec<u8>>>,
     received: usize,
     total: Option<u32>,
-    began: Instant,
-    last_asked: Instant,
+    started_at: Instant,
+    last_request: Instant,
     /// The indices of the table chunks in the last request.
-    asked: std::ops::Range<usize>,
+    requested: std::ops::Range<usize>,
     /// When the last new table chunk arrived.
     last_part: Instant,
 }
@@ -45,12 +45,12 @@ impl Fetch {
             parts: Vec::new(),
             received: 0,
             total: None,
-            began: now,
-            last_asked: now,
-            asked: 0..0,
+            started_at: now,
+            last_request: now,
+            requested: 0..0,
             last_part: now,
         };
-        let ask = fetch.ask(now);
+        let ask = fetch.request_parts(now);
         (fetch, ask)
     }
 
@@ -69,14 +69,14 @@ impl Fetch {
         self.from == *from && self.version == *version && self.transfer == transfer
     }
 
-    fn ask(&mut self, now: Instant) -> Message {
+    fn request_parts(&mut self, now: Instant) -> Message {
         // All table chunks before the last requested range have arrived.
-        let before = self.asked.start;
+        let before = self.requested.start;
         let missing = self.parts.iter().skip(before).position(Option::is_none);
         let start = before + missing.unwrap_or(0);
         let first = u32::try_from(start).unwrap_or(u32::MAX);
-        self.last_asked = now;
-        self.asked = start..start + usize::try_from(WINDOW).unwrap_or(0);
+        self.last_request = now;
+        self.requested = start..start + usize::try_from(WINDOW).unwrap_or(0);
         Message::Fetch {
             version: self.version.clone(),
             have: self.base.version.clone(),
@@ -88,8 +88,8 @@ impl Fetch {
 
     /// Returns the fetch request to retransmit, if no table chunk has arrived for a while.
     pub(super) fn tick(&mut self, timers: Timers, now: Instant) -> Option<Message> {
-        let again = timers.again(self.last_part, self.last_asked);
-        (now >= again).then(|| self.ask(now))
+        let again = timers.retransmit_at(self.last_part, self.last_request);
+        (now >= again).then(|| self.request_parts(now))
     }
 
     /// Whether the sending member has delivered no table chunk for so long that another member should be asked.
@@ -99,7 +99,7 @@ impl Fetch {
         // others.
         let received = u32::try_from(self.received).unwrap_or(u32::MAX);
         let slowest = timers.resend().saturating_mul(received.saturating_add(20));
-        quiet >= 20 * timers.resend() || now.saturating_duration_since(self.began) >= slowest
+        quiet >= 20 * timers.resend() || now.saturating_duration_since(self.started_at) >= slowest
     }
 
     /// Stores one chunk of the assignment table. Returns the decoded table or an error after the last chunk, and otherwise any next
@@ -144,12 +144,12 @@ impl Fetch {
                 Table::decode(version, &whole)
             });
         }
-        let window = self.asked.start..self.asked.end.min(self.parts.len());
+        let window = self.requested.start..self.requested.end.min(self.parts.len());
         let window_done = self
             .parts
             .get(window)
             .is_some_and(|w| w.iter().all(Option::is_some));
-        Progress::Going(window_done.then(|| self.ask(now)))
+        Progress::Going(window_done.then(|| self.request_parts(now)))
     }
 }
 

@@ -36,7 +36,7 @@ pub struct Machine {
     transfer: u16,
     timers: Timers,
     /// When this member last sent a new Paxos status, and when it last repeated it.
-    told: Option<(Instant, Instant)>,
+    status_sent_at: Option<(Instant, Instant)>,
     out: Vec<Action>,
 }
 
@@ -52,7 +52,7 @@ impl Machine {
             fetch: None,
             transfer: 0,
             timers: Timers::scaled(1.0),
-            told: None,
+            status_sent_at: None,
             out: Vec::new(),
         }
     }
@@ -77,14 +77,14 @@ impl Machine {
     }
 
     /// Whether this node is waiting for a majority to promise its Paxos ballot or accept its proposal.
-    fn is_asking(&self) -> bool {
+    fn awaits_majority(&self) -> bool {
         let is_open = self.held().version != self.agreed().version;
         self.proposer.preparing().is_some() || self.is_leading() && is_open
     }
 
     /// Whether this node has an unanswered request that it will soon retransmit.
     pub fn is_waiting(&self) -> bool {
-        self.fetch.is_some() || self.is_asking()
+        self.fetch.is_some() || self.awaits_majority()
     }
 
     /// The live members other than this one.
@@ -121,13 +121,13 @@ impl Machine {
                 ballot,
                 assignments,
             } => {
-                if self.proposer.want(&ballot, assignments) {
+                if self.proposer.queue_proposal(&ballot, assignments) {
                     self.propose(now);
                 }
             }
             Event::Persisted => {
                 if self.acceptor.persisted(now) {
-                    self.tell_all(now);
+                    self.broadcast_status(now);
                 }
             }
             Event::PersistFailed => {
@@ -174,17 +174,17 @@ impl Machine {
         {
             self.prepare(now);
         }
-        let Some((first, last)) = self.told else {
-            return self.tell_all(now);
+        let Some((first, last)) = self.status_sent_at else {
+            return self.broadcast_status(now);
         };
-        let again = if self.is_asking() {
-            self.timers.again(first, last)
+        let again = if self.awaits_majority() {
+            self.timers.retransmit_at(first, last)
         } else {
             last + self.timers.digest()
         };
         if now >= again {
-            self.tell_all(now);
-            self.told = Some((first, now));
+            self.broadcast_status(now);
+            self.status_sent_at = Some((first, now));
         }
     }
 
@@ -204,7 +204,7 @@ impl Machine {
             _ => {}
         }
         if has_news || changed {
-            self.tell_all(now);
+            self.broadcast_status(now);
         }
         if changed {
             self.learn(now);
@@ -269,7 +269,7 @@ impl Machine {
         if is_proposed && self.acceptor.durable().held == *held && self.peers.majority_holds(held) {
             self.agree(self.held().clone());
             self.propose(now);
-            self.tell_all(now);
+            self.broadcast_status(now);
         }
     }
 
@@ -322,7 +322,7 @@ impl Machine {
     }
 
     fn receive_status(&mut self, from: Name, status: Status, now: Instant) {
-        if !self.acceptor.believes(status.round(), now) {
+        if !self.acceptor.is_plausible_round(status.round(), now) {
             return self.refuse_round(from, status.round(), now);
         }
         self.peers.set_yields(&from, status.yields, now);
@@ -335,7 +335,7 @@ impl Machine {
             status.agreed < self.agreed().version || status.held != self.acceptor.durable().held;
         // Reply at once if the sender's status has changed and is behind ours.
         if self.peers.record(&from, status) && is_behind {
-            self.tell(from);
+            self.send_status(from);
         }
         self.learn(now);
     }
@@ -416,18 +416,18 @@ impl Machine {
     }
 
     /// Sends this member's Paxos status: to all members if it leads or cannot write to disk, otherwise only to the leader.
-    fn tell_all(&mut self, now: Instant) {
-        self.told = Some((now, now));
+    fn broadcast_status(&mut self, now: Instant) {
+        self.status_sent_at = Some((now, now));
         let to: Vec<Name> = match self.peers.other_leader() {
             Some(leader) if !self.acceptor.yields() => vec![leader.clone()],
             _ => self.others().cloned().collect(),
         };
         for name in to {
-            self.tell(name);
+            self.send_status(name);
         }
     }
 
-    fn tell(&mut self, to: Name) {
+    fn send_status(&mut self, to: Name) {
         self.send(to, &Message::Status(self.acceptor.status()));
     }
 

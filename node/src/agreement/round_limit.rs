@@ -47,7 +47,7 @@ impl RoundLimit {
     pub(super) fn permits(&self, promised: u64, round: u64, now: Instant) -> bool {
         let left = match promised {
             0 => MAX_FIRST_ROUND,
-            _ => self.left(now),
+            _ => self.budget_at(now),
         };
         round < MAX_ROUND && round.saturating_sub(promised) <= left
     }
@@ -55,12 +55,12 @@ impl RoundLimit {
     /// Subtracts the jump from one promised Paxos round to another from the token bucket. The very first round is free.
     pub(super) fn spend(&mut self, promised: u64, round: u64, now: Instant) {
         if promised > 0 && round > promised {
-            self.left = self.left(now).saturating_sub(round - promised);
+            self.left = self.budget_at(now).saturating_sub(round - promised);
             self.at = Some(now);
         }
     }
 
-    fn left(&self, now: Instant) -> u64 {
+    fn budget_at(&self, now: Instant) -> u64 {
         let Some(at) = self.at else {
             return self.left;
         };

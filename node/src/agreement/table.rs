@@ -123,7 +123,7 @@ impl Table {
             let key = ObjectKey::new(namespace, name);
             assignment
                 .iter()
-                .try_for_each(|given| possible(&key, given))?;
+                .try_for_each(|given| validate_assignment(&key, given))?;
             rows::apply(&mut assignments, key, assignment)?;
         }
         Ok(Self {
@@ -141,7 +141,7 @@ fn encode<'a>(rows: impl Iterator<Item = Row<'a>>) -> Vec<u8> {
 }
 
 /// Rejects an assignment with more than two ClusterIPs or VIPs, which no allocator produces.
-fn possible(key: &ObjectKey, assignment: &Assignment) -> Result<(), String> {
+fn validate_assignment(key: &ObjectKey, assignment: &Assignment) -> Result<(), String> {
     if assignment.cluster_ips.len() > 2 || assignment.addresses.len() > 2 {
         return Err(format!(
             "{key} has more than two ClusterIPs or more than two load-balancer IPs"

@@ -35,7 +35,7 @@ impl Timers {
     }
 
     /// When to retransmit a request that has made no progress since `since`, and was last sent at `last`.
-    pub(super) fn again(self, since: Instant, last: Instant) -> Instant {
+    pub(super) fn retransmit_at(self, since: Instant, last: Instant) -> Instant {
         let waited = last.saturating_duration_since(since);
         last.max(since) + (waited / 3).clamp(self.resend(), self.digest())
     }
@@ -59,7 +59,7 @@ mod tests {
             (1e300, 0, 1_000),
         ] {
             let last = since + Duration::from_millis(waited);
-            let again = Timers::scaled(factor).again(since, last);
+            let again = Timers::scaled(factor).retransmit_at(since, last);
             assert_eq!((again - last).as_millis(), pause, "{factor} {waited}");
         }
     }

@@ -44,7 +44,7 @@ impl Readiness {
             }
         }
         if let Some(problems) = &batch.problems {
-            let first = problems.iter().find(|problem| costs_routes(problem));
+            let first = problems.iter().find(|problem| withdraws_routes(problem));
             self.undecoded = first.map(|problem| problem.subject.clone());
         }
         let unusable = self.objects.unusable(self.labels.as_ref());
@@ -64,7 +64,7 @@ impl Readiness {
     }
 }
 
-fn costs_routes(problem: &Problem) -> bool {
+fn withdraws_routes(problem: &Problem) -> bool {
     let kind = problem.subject.kind();
     matches!(kind, Some(Kind::BgpPeer | Kind::BgpAdvertisement))
         && problem.consequence == Consequence::Unused

@@ -79,7 +79,7 @@ impl Launch {
     }
 
     /// The proxy's problems, without those that are part of a handover to or from kube-proxy.
-    pub(crate) fn unexpected(&self, problems: &[Problem]) -> Vec<Problem> {
+    pub(crate) fn unexpected_problems(&self, problems: &[Problem]) -> Vec<Problem> {
         let is_unexpected = |p: &&Problem| self.has_proxy_ports() || !is_about_kube_proxy(p);
         problems.iter().filter(is_unexpected).cloned().collect()
     }
@@ -134,7 +134,7 @@ impl Inheritance {
     }
 
     /// Filters the object changes for the speaker. Changes to other nodes' Services are deferred for [`INHERIT_TIME`].
-    pub(crate) fn pass(&mut self, mut changes: Vec<Change>, now: Instant) -> Vec<Change> {
+    pub(crate) fn filter_changes(&mut self, mut changes: Vec<Change>, now: Instant) -> Vec<Change> {
         if now >= *self.until.get_or_insert(now + INHERIT_TIME) {
             changes.splice(..0, std::mem::take(&mut self.deferred));
             return changes;
@@ -159,13 +159,16 @@ mod tests {
         let gone = |name| Change::Remove(Kind::Service, key(name));
         let (mut inheritance, now) = (Inheritance::of([key("own")].into()), Instant::now());
         assert_eq!(
-            inheritance.pass(vec![gone("a"), gone("own")], now),
+            inheritance.filter_changes(vec![gone("a"), gone("own")], now),
             [gone("own")]
         );
         assert_eq!(
-            inheritance.pass(vec![gone("b")], now + INHERIT_TIME),
+            inheritance.filter_changes(vec![gone("b")], now + INHERIT_TIME),
             [gone("a"), gone("b")]
         );
-        assert_eq!(inheritance.pass(Vec::new(), now + INHERIT_TIME), []);
+        assert_eq!(
+            inheritance.filter_changes(Vec::new(), now + INHERIT_TIME),
+            []
+        );
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Observer<'a> {
     has_server: bool,
     record: Followed<Record>,
     kube_proxy: Followed<Workload>,
-    of_metallb: Followed<Workload>,
+    metallb_speakers: Followed<Workload>,
     node: Followed<OwnNode>,
     /// The kube-proxy settings of the k3s or RKE2 servers, which only a worker watches.
     servers: Option<Followed<BuiltIn>>,
@@ -65,7 +65,7 @@ impl<'a> Observer<'a> {
             has_server,
             record: follow::record(client, namespace),
             kube_proxy: follow::workloads(client, "DaemonSet", system, Some(kube_proxy)),
-            of_metallb: follow::speakers(client, &args.namespace),
+            metallb_speakers: follow::speakers(client, &args.namespace),
             node: follow::own_node(client, me),
             servers: None,
             successor: remembered::keep(file.clone(), remembered::read(&file)),
@@ -90,7 +90,7 @@ impl<'a> Observer<'a> {
     pub(super) async fn role(&mut self, current: Option<Role>) -> Result<Role, String> {
         let node = self.node.borrow().clone()?.pop().unwrap_or_default();
         let record = self.record.borrow().clone()?.pop().unwrap_or_default();
-        let mut speakers = self.of_metallb.borrow().clone()?;
+        let mut speakers = self.metallb_speakers.borrow().clone()?;
         speakers.retain(|set| {
             set.program == Program::MetalLbSpeaker && set.class() == self.args.class.as_deref()
         });
@@ -220,7 +220,7 @@ impl<'a> Observer<'a> {
             Ok(()) = self.record.changed() => {}
             Ok(()) = self.node.changed() => {}
             Ok(()) = self.kube_proxy.changed() => {}
-            Ok(()) = self.of_metallb.changed() => {}
+            Ok(()) = self.metallb_speakers.changed() => {}
             Some(()) = async { self.servers.as_mut()?.changed().await.ok() } => {}
             else => std::future::pending().await,
         }

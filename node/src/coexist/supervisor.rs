@@ -60,7 +60,7 @@ async fn supervise(args: &AgentConfig) -> Result<(), Error> {
     let me = identity::name(args, config.as_ref(), &host.to_string_lossy());
     let mut observer = Observer::start(&client, args, &me, has_server);
     let Some(mut role) = signals
-        .unless(first_role(&mut observer, args, &me))
+        .unless_stopped(first_role(&mut observer, args, &me))
         .await
         .transpose()?
     else {

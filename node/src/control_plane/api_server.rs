@@ -35,19 +35,19 @@ pub(super) struct Answers {
     /// Why the latest API server probe failed.
     failure: Option<String>,
     /// When the pending API server probe began.
-    asked: Option<Instant>,
+    probe_started_at: Option<Instant>,
 }
 
 impl Answers {
-    pub(super) fn ask(&mut self, now: Instant) {
-        self.asked = Some(now);
+    pub(super) fn start_probe(&mut self, now: Instant) {
+        self.probe_started_at = Some(now);
     }
 
     pub(super) fn add(&mut self, state: ApiServerState, failure: Option<String>, now: Instant) {
         self.recent.retain(|(at, _)| now < *at + RECOVERY_TIME);
         self.recent.push_back((now, state));
         self.failure = failure;
-        self.asked = None;
+        self.probe_started_at = None;
     }
 
     /// The result of the latest API server probe, if one has ended.
@@ -62,7 +62,9 @@ impl Answers {
     /// The worst recent API server state, which ranks a member that does not hold the VIP. An overdue probe counts as unready.
     pub(super) fn worst(&self, now: Instant) -> Option<ApiServerState> {
         let worst = self.recent.iter().map(|(_, state)| *state).min()?;
-        let is_late = self.asked.is_some_and(|at| now > at + MAX_PROMPT_DELAY);
+        let is_late = self
+            .probe_started_at
+            .is_some_and(|at| now > at + MAX_PROMPT_DELAY);
         Some(if is_late {
             worst.min(ApiServerState::Unready)
         } else {
@@ -73,7 +75,7 @@ impl Answers {
 
 /// Checks that clients could reach the probe's port at the VIP `address`. A connection to the VIP would go to its current holder, so this
 /// inspects the local listening sockets instead.
-pub(super) async fn ask_port(address: IpAddr, loopback: &Probe) -> Result<(), String> {
+pub(super) async fn probe_port(address: IpAddr, loopback: &Probe) -> Result<(), String> {
     let port = loopback.port;
     let bound = tcp::listeners(port).await.unwrap_or_default();
     if bound.contains(&address) {
@@ -116,11 +118,11 @@ pub(super) fn watch(config: &ControlPlaneConfig, mut login: Login) -> watch::Rec
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !tell.is_closed() {
             turns.tick().await;
-            tell.send_modify(|answers| answers.ask(Instant::now()));
-            let (mut state, mut failure) = login.ask(&readyz).await;
+            tell.send_modify(|answers| answers.start_probe(Instant::now()));
+            let (mut state, mut failure) = login.probe(&readyz).await;
             for other in &others {
                 if state > ApiServerState::Unready
-                    && let Err(why) = ask_port(address, other).await
+                    && let Err(why) = probe_port(address, other).await
                 {
                     state = ApiServerState::Unready;
                     failure = Some(why);

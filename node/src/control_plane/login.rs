@@ -51,7 +51,7 @@ impl Login {
 
     /// Probes the API server, and returns its state and any failure message. Bad credentials never give a worse state than an anonymous
     /// probe.
-    pub(super) async fn ask(&mut self, probe: &Probe) -> (ApiServerState, Option<String>) {
+    pub(super) async fn probe(&mut self, probe: &Probe) -> (ApiServerState, Option<String>) {
         let judged = |answer| {
             (
                 state(&answer),
@@ -59,7 +59,7 @@ impl Login {
             )
         };
         if let Some(credentials) = self.accepted.take()
-            && let Ok(answer) = self.ask_with(credentials, probe).await
+            && let Ok(answer) = self.probe_with(credentials, probe).await
         {
             return judged(answer);
         }
@@ -71,7 +71,7 @@ impl Login {
             "this machine has no kubelet certificate from kubeadm, k3s or RKE2".to_owned();
         for (file, read) in self.read().await {
             why = match read {
-                Ok(credentials) => match self.ask_with(credentials, probe).await {
+                Ok(credentials) => match self.probe_with(credentials, probe).await {
                     Ok(answer) => return judged(answer),
                     Err(refusal) => format!("with {} the probe {refusal}", file.display()),
                 },
@@ -82,7 +82,7 @@ impl Login {
     }
 
     /// Probes the API server with `credentials`. The outer error is about the credentials, and the inner one about the server.
-    async fn ask_with(
+    async fn probe_with(
         &mut self,
         credentials: Credentials,
         probe: &Probe,

@@ -93,7 +93,10 @@ async fn run(config: &ControlPlaneConfig) -> Result<(), Error> {
     let (socket, _file) = StatusSocket::bind(&config.socket, None).await?;
     let (ask, mut requests) = mpsc::channel(16);
     tokio::spawn(async move { socket.serve(ask, &OnceLock::new()).await });
-    let Some(key) = signals.unless(await_key(config, me, &mut requests)).await else {
+    let Some(key) = signals
+        .unless_stopped(await_key(config, me, &mut requests))
+        .await
+    else {
         return Ok(());
     };
     let key = key?;
@@ -123,7 +126,7 @@ async fn run(config: &ControlPlaneConfig) -> Result<(), Error> {
                     member.set_report(from.as_str(), report);
                 }
             }
-            () = member.speaker.addresses.changed() => member.hear_address(),
+            () = member.speaker.addresses.changed() => member.update_vip(),
             Ok(()) = member.answers.changed() => member.report(false),
             _ = tick.tick() => {
                 member.expire_reports();
@@ -231,7 +234,7 @@ impl<'a> Member<'a> {
         self.address.as_ref()?.owner.as_deref()
     }
 
-    fn hear_address(&mut self) {
+    fn update_vip(&mut self) {
         let mut changes = self.speaker.addresses.take();
         if let Some(Some(address)) = changes.remove(&self.config.address) {
             self.address = Some(address);

@@ -38,7 +38,7 @@ pub(super) fn status(
     let alive = speaker.members.iter().filter(|m| m.status == Status::Alive);
     let api_servers =
         Vec::from_iter(alive.filter_map(|m| Some((m.name.clone(), reports.get(&m.name)?.state))));
-    let mut problems = Vec::from_iter(barred(address));
+    let mut problems = Vec::from_iter(cannot_hold_problem(address));
     for (member, state) in api_servers
         .iter()
         .filter(|(_, state)| *state < ApiServerState::Listening)
@@ -112,7 +112,7 @@ fn reworded(mut problem: Problem) -> Problem {
 }
 
 /// The problem that prevents this member from holding the VIP, if any.
-fn barred(address: &Address) -> Option<Problem> {
+fn cannot_hold_problem(address: &Address) -> Option<Problem> {
     let why = match (address.barred?, address.owned()) {
         (Reason::AddressUnchecked, _) => return None,
         (_, Some(host @ Owner::Host(_))) => format!("{host} is using the IP: stop kube-vip or keepalived there, or choose an unused IP"),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ferrolb_source::probes::Failure;
 use proptest::prelude::*;
 
-use super::api_server::{Answers, ask_port};
+use super::api_server::{Answers, probe_port};
 use super::config::ControlPlaneConfig;
 use super::login::state;
 use super::preference::{Report, STATES};
@@ -33,10 +33,10 @@ fn a_member_is_no_candidate_while_its_server_hangs_or_has_only_just_recovered() 
     let (mut answers, start) = (Answers::default(), Instant::now());
     let at = |millis| start + Duration::from_millis(millis);
     let both = |answers: &Answers, millis| answers.last().zip(answers.worst(at(millis)));
-    answers.ask(at(0));
+    answers.start_probe(at(0));
     assert_eq!(both(&answers, 1000), None);
     answers.add(Ready, None, at(1000));
-    answers.ask(at(1250));
+    answers.start_probe(at(1250));
     assert_eq!(
         [1300, 1600].map(|millis| both(&answers, millis).unwrap()),
         [(Ready, Ready), (Ready, Unready)]
@@ -139,7 +139,7 @@ async fn an_extra_port_counts_only_where_clients_would_reach_it() {
         let port = listener.local_addr().unwrap().port();
         let mut probe = ferrolb_api::view::Probe::new("127.0.0.1".into(), port, None);
         probe.timeout = Duration::from_secs(60);
-        let answer = ask_port(address, &probe).await;
+        let answer = probe_port(address, &probe).await;
         assert_eq!(answer.is_ok(), is_reached, "{bound}: {answer:?}");
     }
 }

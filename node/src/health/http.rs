@@ -21,7 +21,7 @@ pub(super) enum Answer {
     /// The response of a Service's `healthCheckNodePort`.
     Service {
         /// Whether to respond with 200 rather than 503.
-        well: bool,
+        healthy: bool,
         /// The JSON response body.
         body: String,
         /// The number of ready local endpoints.
@@ -35,7 +35,7 @@ pub(super) enum Answer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeHealth {
     /// Whether the datapath is in sync and VIP ownership has settled.
-    pub(super) well: bool,
+    pub(super) healthy: bool,
     /// Whether load balancers should send new connections here. False once the Node is being deleted or is gone.
     pub(super) eligible: bool,
     /// When the agent's main loop last ran.
@@ -57,9 +57,9 @@ fn node_reply(health: NodeHealth, path: &str, (now, time): (Instant, Timestamp))
     match path {
         "/livez" => answer(lives, body("", lives)),
         "/healthz" => {
-            let well = lives && health.well;
+            let healthy = lives && health.healthy;
             let eligible = format!(r#""nodeEligible":{},"#, health.eligible);
-            answer(well && health.eligible, body(&eligible, well))
+            answer(healthy && health.eligible, body(&eligible, healthy))
         }
         _ => plain(StatusCode::NOT_FOUND, ""),
     }
@@ -72,7 +72,7 @@ impl Answer {
             local, programmed, ..
         } = health;
         Self::Service {
-            well: programmed && local > 0,
+            healthy: programmed && local > 0,
             body: format!(
                 "{{\n\t\"service\": {{\n\t\t\"namespace\": \"{}\",\n\t\t\"name\": \"{}\"\n\t}},\n\t\"localEndpoints\": {local},\n\t\"serviceProxyHealthy\": {programmed}\n}}",
                 key.namespace(),
@@ -86,8 +86,12 @@ impl Answer {
     pub(super) fn response(&self, path: &str, now: (Instant, Timestamp)) -> Reply {
         match self {
             Self::Node(health) => node_reply(*health, path, now),
-            Self::Service { well, body, weight } => {
-                let mut reply = answer(*well, body.clone());
+            Self::Service {
+                healthy,
+                body,
+                weight,
+            } => {
+                let mut reply = answer(*healthy, body.clone());
                 reply.headers_mut().insert(WEIGHT_HEADER, (*weight).into());
                 reply
             }
@@ -95,8 +99,8 @@ impl Answer {
     }
 }
 
-fn answer(well: bool, body: String) -> Reply {
-    let code = if well {
+fn answer(healthy: bool, body: String) -> Reply {
+    let code = if healthy {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE

@@ -53,7 +53,7 @@ impl PortIndex {
     }
 
     /// The `healthCheckNodePort` conflicts, each as the losing Service, the port, and the Service that has the port.
-    pub(super) fn second(&self) -> impl Iterator<Item = (&ObjectKey, u16, &ObjectKey)> {
+    pub(super) fn port_conflicts(&self) -> impl Iterator<Item = (&ObjectKey, u16, &ObjectKey)> {
         let shared = self.ports.iter().filter(|(_, keys)| keys.len() > 1);
         shared.flat_map(|(port, keys)| {
             let first = keys.first();

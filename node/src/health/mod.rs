@@ -92,19 +92,19 @@ impl HealthCheckCounters {
 #[derive(Debug)]
 pub(crate) struct HealthServer {
     index: PortIndex,
-    /// The `nodePortAddresses` setting, which selects the listen IPs in `places`.
+    /// The `nodePortAddresses` setting, which selects the listen IPs in `listen_addresses`.
     serve: NodePortAddresses,
-    places: Vec<IpAddr>,
+    listen_addresses: Vec<IpAddr>,
     served: BTreeMap<u16, OpenPort>,
     /// The maximum number of listening sockets for Service health checks.
-    room: usize,
+    max_sockets: usize,
     connections: Connections,
     /// The cause and fix for each health check port that could not be opened.
     failed: BTreeMap<u16, String>,
     /// The node's `/healthz` addresses, each with its listener or bind error.
     node: Vec<(SocketAddr, Result<OpenPort, String>)>,
     /// The Node object of this node is being deleted, or is gone.
-    leaves: bool,
+    is_node_leaving: bool,
     health_checks: HealthCheckCounters,
     /// When to retry binding the health check ports that failed.
     next: Option<Instant>,
@@ -113,17 +113,17 @@ pub(crate) struct HealthServer {
 impl Default for HealthServer {
     /// Serves Service health checks on all IPs, with no `/healthz` port for the node.
     fn default() -> Self {
-        let room = descriptors::spare() / OPEN_FILES_PER_PORT;
+        let max_sockets = descriptors::spare_files() / OPEN_FILES_PER_PORT;
         Self {
-            room,
-            connections: Connections::at_most(room.min(MAX_CONNECTIONS)),
+            max_sockets,
+            connections: Connections::at_most(max_sockets.min(MAX_CONNECTIONS)),
             index: PortIndex::default(),
             serve: NodePortAddresses::All,
-            places: vec![Ipv6Addr::UNSPECIFIED.into()],
+            listen_addresses: vec![Ipv6Addr::UNSPECIFIED.into()],
             served: BTreeMap::new(),
             failed: BTreeMap::new(),
             node: Vec::new(),
-            leaves: false,
+            is_node_leaving: false,
             health_checks: HealthCheckCounters::default(),
             next: None,
         }
@@ -153,7 +153,7 @@ impl HealthServer {
             &Connections::default(),
         );
         if let Err(why) = &served {
-            warn!("{}", taken(address, why));
+            warn!("{}", healthz_bind_error(address, why));
         }
         self.node.push((address, served));
     }
@@ -163,13 +163,13 @@ impl HealthServer {
     }
 
     /// Records whether this node is healthy. Call this on every iteration of the main loop, because it also proves liveness.
-    pub(crate) fn node(&self, well: bool, now: Instant) {
+    pub(crate) fn node(&self, healthy: bool, now: Instant) {
         for served in self.node.iter().flat_map(|(_, served)| served) {
             // Nothing waits for this change: the value is read when a health check arrives.
             served.answer.send_if_modified(|answer| {
                 *answer = Answer::Node(NodeHealth {
-                    well,
-                    eligible: !self.leaves,
+                    healthy,
+                    eligible: !self.is_node_leaving,
                     seen: (now, Timestamp::now()),
                 });
                 false
@@ -183,8 +183,10 @@ impl HealthServer {
             Change::Upsert(Object::ProxyConfig(config)) => {
                 self.serve.clone_from(&config.node_port_addresses);
             }
-            Change::Upsert(Object::Node(node)) if node.name == me => self.leaves = node.leaving,
-            Change::Remove(Kind::Node, key) if key.name() == me => self.leaves = true,
+            Change::Upsert(Object::Node(node)) if node.name == me => {
+                self.is_node_leaving = node.leaving
+            }
+            Change::Remove(Kind::Node, key) if key.name() == me => self.is_node_leaving = true,
             _ => {}
         }
     }
@@ -192,32 +194,32 @@ impl HealthServer {
     /// Binds the Service health check ports to the IPs that serve node ports. `local` has the interface IPs, and `own` the IPs from the
     /// Node object or `--node-ip`.
     pub(crate) fn listen(&mut self, local: &BTreeSet<IpAddr>, own: &[IpAddr]) {
-        let places = match &self.serve {
+        let listen_addresses = match &self.serve {
             NodePortAddresses::All => vec![Ipv6Addr::UNSPECIFIED.into()],
             some => {
                 // Skip link-local IPs: they serve no node ports, and cannot be bound without naming an interface.
                 let served = |a: &&IpAddr| !is_link_local(**a) && some.serve(**a, own.contains(a));
-                let places = local.iter().filter(served);
-                places.copied().collect()
+                let listen_addresses = local.iter().filter(served);
+                listen_addresses.copied().collect()
             }
         };
-        if self.places != places {
-            self.places = places;
+        if self.listen_addresses != listen_addresses {
+            self.listen_addresses = listen_addresses;
             let served = std::mem::take(&mut self.served).into_keys();
             let ports: BTreeSet<u16> = served.chain(self.failed.keys().copied()).collect();
-            ports.into_iter().for_each(|port| self.renew(port));
+            ports.into_iter().for_each(|port| self.reconcile_port(port));
         }
     }
 
     /// Updates a Service's health. `None` means that it has no health check port.
     pub(crate) fn service(&mut self, key: &ObjectKey, health: Option<Health>) {
         for port in self.index.update(key, health) {
-            self.renew(port);
+            self.reconcile_port(port);
         }
     }
 
     /// Opens or closes a health check node port, or updates its response.
-    fn renew(&mut self, port: u16) {
+    fn reconcile_port(&mut self, port: u16) {
         let Some((service, health)) = self.index.answer(port) else {
             self.served.remove(&port);
             self.failed.remove(&port);
@@ -228,10 +230,19 @@ impl HealthServer {
             served.answer.send_replace(answer);
             return;
         }
-        let places: Vec<SocketAddr> = self.places.iter().map(|a| (*a, port).into()).collect();
-        let opened = if (self.served.len() + 1) * places.len() <= self.room {
-            open(&places, answer, &self.health_checks, &self.connections)
-                .map_err(|why| format!("{why}: stop the process that uses the port"))
+        let listen_addresses: Vec<SocketAddr> = self
+            .listen_addresses
+            .iter()
+            .map(|a| (*a, port).into())
+            .collect();
+        let opened = if (self.served.len() + 1) * listen_addresses.len() <= self.max_sockets {
+            open(
+                &listen_addresses,
+                answer,
+                &self.health_checks,
+                &self.connections,
+            )
+            .map_err(|why| format!("{why}: stop the process that uses the port"))
         } else {
             Err("The agent reserves its remaining file descriptors for other work: raise the hard limit on open files (`ulimit -Hn`)".to_owned())
         };
@@ -242,7 +253,7 @@ impl HealthServer {
             }
             Err(why) => {
                 if self.failed.insert(port, why.clone()).as_ref() != Some(&why) {
-                    warn!("Service {service}: {}", unopened(port, &why));
+                    warn!("Service {service}: {}", service_port_error(port, &why));
                 }
             }
         }
@@ -255,7 +266,9 @@ impl HealthServer {
         }
         self.next = Some(now + BIND_RETRY_INTERVAL);
         let failed: Vec<u16> = self.failed.keys().copied().collect();
-        failed.into_iter().for_each(|port| self.renew(port));
+        failed
+            .into_iter()
+            .for_each(|port| self.reconcile_port(port));
         for (address, node) in self.node.iter_mut().filter(|(_, node)| node.is_err()) {
             *node = open(
                 &[*address],
@@ -270,16 +283,16 @@ impl HealthServer {
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let failed = self.failed.iter().filter_map(|(port, why)| {
             let (service, _) = self.index.answer(*port)?;
-            Some(of_service(service, unopened(*port, why)))
+            Some(of_service(service, service_port_error(*port, why)))
         });
-        let second = self.index.second().map(|(service, port, first)| {
+        let second = self.index.port_conflicts().map(|(service, port, first)| {
             let text = format!(
                 "port {port} already answers health checks for Service {first}: give this Service another healthCheckNodePort"
             );
             of_service(service, text)
         });
         let node = self.node.iter().filter_map(|(address, served)| {
-            let text = taken(*address, served.as_ref().err()?);
+            let text = healthz_bind_error(*address, served.as_ref().err()?);
             let problem = Problem::new(
                 Subject::part(Part::Proxy),
                 Cause::reported(kinds::NO_HEALTH_PORT, text),
@@ -296,13 +309,13 @@ fn of_service(service: &ObjectKey, text: String) -> Problem {
         .field("spec.healthCheckNodePort")
 }
 
-fn unopened(port: u16, why: &str) -> String {
+fn service_port_error(port: u16, why: &str) -> String {
     format!(
         "health check port {port} cannot be opened on this node, so load balancers cannot check the Service here. {why}"
     )
 }
 
-fn taken(address: SocketAddr, why: &str) -> String {
+fn healthz_bind_error(address: SocketAddr, why: &str) -> String {
     format!(
         "this node cannot listen on {address} ({why}), so it stays unready: stop kube-proxy if it is still running, or set a different bind address"
     )
@@ -311,22 +324,22 @@ fn taken(address: SocketAddr, why: &str) -> String {
 /// The initial, unready health state of the node.
 fn starting() -> Answer {
     Answer::Node(NodeHealth {
-        well: false,
+        healthy: false,
         eligible: true,
         seen: (Instant::now(), Timestamp::now()),
     })
 }
 
-/// Opens listeners that serve `answer` on all of `places`.
+/// Opens listeners that serve `answer` on all of `listen_addresses`.
 fn open(
-    places: &[SocketAddr],
+    listen_addresses: &[SocketAddr],
     answer: Answer,
     health_checks: &HealthCheckCounters,
     connections: &Connections,
 ) -> Result<OpenPort, String> {
     let of_node = matches!(answer, Answer::Node(_));
     let (answer, told) = watch::channel(answer);
-    let ports = places.iter().map(|address| {
+    let ports = listen_addresses.iter().map(|address| {
         let (told, health_checks) = (told.clone(), health_checks.clone());
         crate::http::open_for(
             connections.clone(),

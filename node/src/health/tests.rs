@@ -27,7 +27,7 @@ fn free() -> u16 {
     listener.local_addr().unwrap().port()
 }
 
-fn well(port: u16, local: usize) -> Health {
+fn healthy(port: u16, local: usize) -> Health {
     Health {
         port,
         local,
@@ -42,7 +42,7 @@ fn key(name: &str) -> ObjectKey {
 #[tokio::test]
 async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more() {
     let (mut health_server, port) = (HealthServer::default(), free());
-    health_server.service(&key("web"), Some(well(port, 2)));
+    health_server.service(&key("web"), Some(healthy(port, 2)));
     let answer = get(port, "/").await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
     assert!(
@@ -59,20 +59,20 @@ async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more(
 	"serviceProxyHealthy": true
 }"#;
     assert!(answer.ends_with(&format!("\r\n\r\n{body}")), "{answer}");
-    health_server.service(&key("web"), Some(well(port, 0)));
+    health_server.service(&key("web"), Some(healthy(port, 0)));
     let ill = get(port, "/healthz").await.unwrap();
     assert!(ill.starts_with("HTTP/1.1 503 "), "{ill}");
     assert!(ill.contains(r#""localEndpoints": 0"#), "{ill}");
     let unprogrammed = Health {
         programmed: false,
-        ..well(port, 2)
+        ..healthy(port, 2)
     };
     health_server.service(&key("web"), Some(unprogrammed));
     let ill = get(port, "/healthz").await.unwrap();
     assert!(ill.starts_with("HTTP/1.1 503 "), "{ill}");
     assert!(ill.contains(r#""serviceProxyHealthy": false"#), "{ill}");
     let moved = free();
-    let health = well(moved, 1);
+    let health = healthy(moved, 1);
     health_server.service(&key("web"), Some(health));
     assert!(get(moved, "/").await.unwrap().starts_with("HTTP/1.1 200 "));
     health_server.service(&key("web"), None);
@@ -85,7 +85,7 @@ async fn a_port_says_how_many_endpoints_the_node_has_until_nobody_asks_any_more(
 #[tokio::test]
 async fn a_load_balancer_may_ask_with_any_method() {
     let (mut health_server, port) = (HealthServer::default(), free());
-    health_server.service(&key("web"), Some(well(port, 1)));
+    health_server.service(&key("web"), Some(healthy(port, 1)));
     for method in ["OPTIONS", "HEAD", "POST"] {
         let request = format!("{method} / HTTP/1.0\r\n\r\n");
         let answer = ask(port, &request).await.unwrap();
@@ -96,7 +96,7 @@ async fn a_load_balancer_may_ask_with_any_method() {
 #[tokio::test]
 async fn load_balancers_ask_where_node_ports_are_served() {
     let (mut health_server, port) = (HealthServer::default(), free());
-    health_server.service(&key("web"), Some(well(port, 2)));
+    health_server.service(&key("web"), Some(healthy(port, 2)));
     assert!(get(port, "/").await.is_some(), "everywhere");
     let local: BTreeSet<IpAddr> = ["127.0.0.1", "127.0.0.2", "::1", "fe80::1"]
         .map(|ip| ip.parse().unwrap())
@@ -122,10 +122,10 @@ async fn load_balancers_ask_where_node_ports_are_served() {
 #[tokio::test]
 async fn a_port_that_moves_to_another_service_answers_for_it_at_once() {
     let (mut health_server, port) = (HealthServer::default(), free());
-    health_server.service(&key("old"), Some(well(port, 1)));
+    health_server.service(&key("old"), Some(healthy(port, 1)));
     assert!(get(port, "/").await.is_some());
     health_server.service(&key("old"), None);
-    health_server.service(&key("new"), Some(well(port, 1)));
+    health_server.service(&key("new"), Some(healthy(port, 1)));
     assert_eq!(health_server.problems().count(), 0);
     assert!(get(port, "/").await.unwrap().contains(r#""name": "new""#));
 }
@@ -133,8 +133,8 @@ async fn a_port_that_moves_to_another_service_answers_for_it_at_once() {
 #[tokio::test]
 async fn of_two_services_with_one_port_the_first_has_it_and_the_other_inherits_it() {
     let (mut health_server, port) = (HealthServer::default(), free());
-    health_server.service(&key("b"), Some(well(port, 1)));
-    health_server.service(&key("a"), Some(well(port, 3)));
+    health_server.service(&key("b"), Some(healthy(port, 1)));
+    health_server.service(&key("a"), Some(healthy(port, 3)));
     assert!(get(port, "/").await.unwrap().contains(r#""name": "a""#));
     let problems: Vec<String> = health_server.problems().map(|p| p.to_string()).collect();
     assert_eq!(problems.len(), 1);
@@ -151,7 +151,7 @@ async fn a_port_that_another_process_has_is_a_problem_until_it_is_free() {
     let taken = std::net::TcpListener::bind(("::", 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     let mut health_server = HealthServer::default();
-    health_server.service(&key("web"), Some(well(port, 1)));
+    health_server.service(&key("web"), Some(healthy(port, 1)));
     let said = health_server.problems().next().unwrap().to_string();
     assert!(said.contains("Address already in use"), "{said}");
     drop(taken);
@@ -203,7 +203,7 @@ fn a_node_whose_loop_has_stopped_is_neither_alive_nor_ready() {
         Timestamp::from_second(1_700_000_000).unwrap(),
     );
     let answer = Answer::Node(NodeHealth {
-        well: true,
+        healthy: true,
         eligible: true,
         seen: (then, time),
     });
@@ -227,7 +227,7 @@ async fn a_node_answers_to_the_byte_what_kube_proxy_answers() {
         Timestamp::from_second(1_700_000_000).unwrap(),
     );
     let answer = Answer::Node(NodeHealth {
-        well: true,
+        healthy: true,
         eligible: true,
         seen: (now, time),
     });
@@ -248,7 +248,7 @@ async fn a_node_answers_to_the_byte_what_kube_proxy_answers() {
 #[tokio::test]
 async fn whoever_says_nothing_or_nonsense_keeps_nobody_from_an_answer() {
     let (mut health_server, port) = (HealthServer::default(), free());
-    health_server.service(&key("web"), Some(well(port, 1)));
+    health_server.service(&key("web"), Some(healthy(port, 1)));
     let mut silent = Vec::new();
     for _ in 0..200 {
         silent.push(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
@@ -271,7 +271,7 @@ async fn whoever_says_nothing_or_nonsense_keeps_nobody_from_an_answer() {
 async fn questions_about_the_node_are_counted_by_their_answers_and_those_about_services_are_not() {
     let (port, of_service) = (free(), free());
     let mut health_server = HealthServer::at(Some((Ipv4Addr::LOCALHOST, port).into()));
-    health_server.service(&key("web"), Some(well(of_service, 1)));
+    health_server.service(&key("web"), Some(healthy(of_service, 1)));
     for (port, path) in [
         (port, "/livez"),
         (port, "/healthz"),

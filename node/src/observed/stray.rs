@@ -30,23 +30,23 @@ pub(super) type PreviousServices = Option<BTreeMap<ObjectKey, Arc<Service>>>;
 
 impl StrayAddresses {
     /// Returns `service` without the VIPs that are withheld because they are in no pool.
-    pub(super) fn seen<'a>(&'a self, service: &'a Arc<Service>) -> &'a Arc<Service> {
+    pub(super) fn delivered<'a>(&'a self, service: &'a Arc<Service>) -> &'a Arc<Service> {
         self.passed.get(&service.key).unwrap_or(service)
     }
 
     /// The previously delivered versions of the Services in `changes`. Call this before applying the changes to `state`.
-    pub(super) fn earlier(&self, state: &State, changes: &[Change]) -> PreviousServices {
+    pub(super) fn previous_versions(&self, state: &State, changes: &[Change]) -> PreviousServices {
         let known = changes.iter().filter_map(|change| match change {
             Change::Upsert(Object::Service(new)) => state.services().get(&new.key),
             _ => None,
         });
-        let seen = known.map(|old| (old.key.clone(), Arc::clone(self.seen(old))));
+        let seen = known.map(|old| (old.key.clone(), Arc::clone(self.delivered(old))));
         Some(seen.collect())
     }
 
     /// Removes VIPs outside all pools from `changes`, which must already be applied to `state`. Adds updates for Services whose withheld
     /// VIP is now in a pool.
-    pub(super) fn sift(
+    pub(super) fn filter_changes(
         &mut self,
         state: &State,
         earlier: &PreviousServices,
@@ -62,7 +62,7 @@ impl StrayAddresses {
                             s.allocated_from.is_some() && !s.vips().any(|ip| state.is_forged(ip))
                         }),
                     };
-                    *service = self.pass(state, service, had);
+                    *service = self.filter_service(state, service, had);
                 }
                 Change::Remove(Kind::Service, key) => drop(self.passed.remove(key)),
                 Change::Upsert(Object::IpAddressPool(_) | Object::LegacyConfig(_))
@@ -76,14 +76,14 @@ impl StrayAddresses {
         if pools_changed {
             for (key, had) in std::mem::take(&mut self.passed) {
                 let shown = state.services().get(&key);
-                let now = shown.map(|service| self.pass(state, service, Some(&had)));
+                let now = shown.map(|service| self.filter_service(state, service, Some(&had)));
                 let new = now.filter(|now| *now != had);
                 changes.extend(new.map(|now| Change::Upsert(Object::Service(now))));
             }
         }
     }
 
-    fn pass(
+    fn filter_service(
         &mut self,
         state: &State,
         shown: &Arc<Service>,

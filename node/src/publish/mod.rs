@@ -78,7 +78,7 @@ pub(crate) struct StatusPublisher {
     /// The API writers. `None` in standalone mode.
     api: Option<ToApi>,
     /// Whether any Service's status may have changed since it was last published.
-    touched: bool,
+    dirty: bool,
     /// Services whose status changed since it was last published.
     changed: Delta<ObjectKey, Arc<ServiceStatus>>,
     next: Instant,
@@ -96,7 +96,7 @@ impl StatusPublisher {
         Self {
             reporter: Reporter::new(api.is_some(), now),
             api,
-            touched: true,
+            dirty: true,
             changed: Delta::new(),
             next: now,
             next_lease: now,
@@ -104,18 +104,18 @@ impl StatusPublisher {
     }
 
     /// Schedules publishing of events and status objects, because a Service's status may have changed.
-    pub(crate) fn touch(&mut self) {
-        self.touched = true;
+    pub(crate) fn mark_dirty(&mut self) {
+        self.dirty = true;
     }
 
     /// Whether any Service's status may have changed since it was last published.
-    pub(crate) fn is_touched(&self) -> bool {
-        self.touched
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty
     }
 
     /// Records the changed and deleted Services so that their events and status objects are published next time.
-    pub(crate) fn note(&mut self, changed: Delta<ObjectKey, Arc<ServiceStatus>>) {
-        self.touched |= !changed.is_empty();
+    pub(crate) fn record_changes(&mut self, changed: Delta<ObjectKey, Arc<ServiceStatus>>) {
+        self.dirty |= !changed.is_empty();
         self.changed.extend(changed);
     }
 
@@ -128,7 +128,7 @@ impl StatusPublisher {
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         let announcements = self.api.as_ref().and_then(|api| api.announcements.due());
         let due = [self.reporter.due(), announcements];
-        now >= self.next && (self.touched || due.into_iter().flatten().any(|due| due <= now))
+        now >= self.next && (self.dirty || due.into_iter().flatten().any(|due| due <= now))
     }
 
     fn lease(&self) -> Option<&watch::Sender<Annotations>> {
@@ -170,7 +170,7 @@ impl StatusPublisher {
         owner: Option<&str>,
         now: Instant,
     ) {
-        self.touched = false;
+        self.dirty = false;
         self.next = now + MIN_REPORT_INTERVAL;
         let changed = std::mem::take(&mut self.changed);
         let news = StatusChanges {
@@ -189,12 +189,12 @@ impl StatusPublisher {
         let wanted = api.announcements.wanted(news, now);
         // Until it has learnt each VIP's owner, a node cannot claim that it announces nothing.
         if node.settled {
-            api.writer.want(wanted, owner);
+            api.writer.set_desired(wanted, owner);
         }
         api.routed_changes.extend(api.routed.wanted(news));
         if node.has_routes {
             api.bgp_writer
-                .want(std::mem::take(&mut api.routed_changes), owner);
+                .set_desired(std::mem::take(&mut api.routed_changes), owner);
         }
     }
 }

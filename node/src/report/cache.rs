@@ -131,7 +131,7 @@ impl StatusCache {
         self.no_effect.get_or_init(|| find(self))
     }
 
-    /// Applies changes to EndpointSlices, Pods, Nodes and the proxy configuration. Service changes arrive through [`StatusCache::renew`].
+    /// Applies changes to EndpointSlices, Pods, Nodes and the proxy configuration. Service changes arrive through [`StatusCache::recompute`].
     pub(crate) fn source(&mut self, changes: &[Change]) {
         self.no_effect.take();
         let mut moved = BTreeSet::new();
@@ -162,7 +162,7 @@ impl StatusCache {
                     if self.own != own {
                         self.own = own;
                         self.dirty.extend(self.unusual.keys().cloned());
-                        self.touch_external_ips();
+                        self.mark_external_ips_dirty();
                     }
                     continue;
                 }
@@ -181,7 +181,7 @@ impl StatusCache {
                 Change::Upsert(Object::ProxyConfig(config)) => {
                     self.configured = true;
                     self.announces_external_ips = config.announces_external_ips;
-                    self.touch_external_ips();
+                    self.mark_external_ips_dirty();
                     continue;
                 }
                 Change::Remove(Kind::ProxyConfig, _) => {
@@ -209,7 +209,7 @@ impl StatusCache {
     }
 
     /// Marks the Services that have externalIPs as dirty.
-    fn touch_external_ips(&mut self) {
+    fn mark_external_ips_dirty(&mut self) {
         let all = self.entries.iter();
         let naming = all.filter(|(_, entry)| !entry.service.external_ips.is_empty());
         self.dirty.extend(naming.map(|(key, _)| key.clone()));
@@ -330,13 +330,13 @@ impl StatusCache {
     }
 
     /// Marks Services as dirty because their allocation may have changed.
-    pub(crate) fn touch(&mut self, services: BTreeSet<ObjectKey>) {
+    pub(crate) fn mark_dirty(&mut self, services: BTreeSet<ObjectKey>) {
         self.dirty.extend(services);
     }
 
     /// Recomputes the status of the dirty Services. `of` returns a Service's allocation, or `None` if the Service is gone. Returns the
     /// Services whose status changed, and those that are gone.
-    pub(crate) fn renew(
+    pub(crate) fn recompute(
         &mut self,
         of: impl Fn(&ObjectKey) -> Option<Allocation>,
     ) -> Delta<ObjectKey, Arc<ServiceStatus>> {
@@ -401,7 +401,7 @@ impl StatusCache {
         &self.slices
     }
 
-    /// Every Service, as of the last [`StatusCache::renew`].
+    /// Every Service, as of the last [`StatusCache::recompute`].
     pub(crate) fn entries(&self) -> &Entries {
         &self.entries
     }

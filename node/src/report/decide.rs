@@ -97,7 +97,7 @@ pub fn decide(
         direct: Box::default(),
         left_out: Default::default(),
         addresses: facts.vips.into(),
-        external_ips: external_ips.map(unasked).collect(),
+        external_ips: external_ips.map(unknown_announcer_status).collect(),
         ports: ports(view),
         pool: facts.allocation.pool.clone(),
         endpoints: facts.endpoints,
@@ -108,7 +108,7 @@ pub fn decide(
 }
 
 /// The status of an externalIP whose announcer is unknown, as in the cluster-wide view.
-fn unasked(ip: &IpAddr) -> ExternalIpStatus {
+fn unknown_announcer_status(ip: &IpAddr) -> ExternalIpStatus {
     ExternalIpStatus {
         ip: *ip,
         node: None,
@@ -158,7 +158,7 @@ fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
 }
 
 /// The status message for a Service of another load-balancer class. `without` means that it has no VIP yet.
-fn left(view: &Service, without: bool) -> String {
+fn other_class_message(view: &Service, without: bool) -> String {
     match &view.load_balancer_class {
         _ if !without => "another load balancer announces the Service's VIPs".to_owned(),
         Some(class) => format!(
@@ -231,7 +231,10 @@ fn first_fault(
     }
     if programmed == Programmed::Elsewhere && allocation.reason != Reason::Allocated {
         let (state, text) = match allocation.reason {
-            Reason::OtherClass => (ServiceState::Ignored, left(view, vips.is_empty())),
+            Reason::OtherClass => (
+                ServiceState::Ignored,
+                other_class_message(view, vips.is_empty()),
+            ),
             _ => (
                 ServiceState::Serving,
                 "another proxy serves the Service".to_owned(),
@@ -246,7 +249,11 @@ fn first_fault(
     // Another load balancer announces the VIPs of another `loadBalancerClass`, but this node programs them too.
     let vips = match allocation.reason {
         Reason::OtherClass if vips.is_empty() => {
-            return (ServiceState::Pending, Reason::OtherClass, left(view, true));
+            return (
+                ServiceState::Pending,
+                Reason::OtherClass,
+                other_class_message(view, true),
+            );
         }
         Reason::OtherClass => &[],
         _ => vips,

@@ -53,7 +53,7 @@ pub(super) fn status(about: ExternalIp<'_>) -> ExternalIpStatus {
             ),
         ),
         (_, _, Proxying::OnANode) => (true, format!("{ip} is on a node")),
-        _ => (false, unanswered(about)),
+        _ => (false, unannounced_message(about)),
     };
     ExternalIpStatus {
         ip,
@@ -64,7 +64,7 @@ pub(super) fn status(about: ExternalIp<'_>) -> ExternalIpStatus {
     }
 }
 
-fn unanswered(about: ExternalIp<'_>) -> String {
+fn unannounced_message(about: ExternalIp<'_>) -> String {
     let ExternalIp { ip, me, .. } = about;
     let why = match about.speaker {
         _ if about.proxying == Proxying::OtherProxy => {

@@ -197,8 +197,8 @@ mod tests {
         let key = configuration.key();
         cache.source(&[Change::Upsert(configuration)]);
         let keys = ["a", "b", "c"].map(|name| ObjectKey::new("default", name));
-        cache.touch(keys.into());
-        cache.renew(|key| {
+        cache.mark_dirty(keys.into());
+        cache.recompute(|key| {
             let annotations = ServiceAnnotations {
                 scheduler: (key.name() != "a").then(|| Err("odd".to_owned())),
                 ..ServiceAnnotations::default()

@@ -68,7 +68,7 @@ pub fn explain<'p>(
         endpoints::is_named_after(slice, key) && eponym(slice).as_ref() == Some(key)
     });
     if let Some((problem, slice)) = alike {
-        return Some(mistake(problem, slice));
+        return Some(invalid_slice_hint(problem, slice));
     }
     let mut named = slices.named_after(key).take(MAX_SIMILAR_SLICES);
     if let Some((slice, other)) = named.find(|(_, other)| *other != key && !exists(other)) {
@@ -91,11 +91,11 @@ pub fn explain<'p>(
     let unlabelled = here.filter(|(problem, _)| problem.field == "metadata.labels");
     let mut unlabelled = unlabelled.take(MAX_UNLABELLED_SLICES);
     let (problem, slice) = unlabelled.find(|(_, slice)| eponym(slice).is_none())?;
-    Some(mistake(problem, slice))
+    Some(invalid_slice_hint(problem, slice))
 }
 
 /// The hint about a partly or entirely unreadable EndpointSlice.
-fn mistake(problem: &Problem, slice: &ObjectKey) -> String {
+fn invalid_slice_hint(problem: &Problem, slice: &ObjectKey) -> String {
     let field = match problem.field.as_str() {
         "" => String::new(),
         field => format!("{field}: "),

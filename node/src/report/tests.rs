@@ -118,8 +118,8 @@ fn cache(fixture: &Fixture) -> StatusCache {
         ..Programmed::default()
     };
     cache.proxied([(key.clone(), Some(programmed.into()))].into());
-    cache.touch([key.clone()].into());
-    cache.renew(|asked| (*asked == key).then(|| fixture.allocation.clone()));
+    cache.mark_dirty([key.clone()].into());
+    cache.recompute(|asked| (*asked == key).then(|| fixture.allocation.clone()));
     cache
 }
 
@@ -400,7 +400,7 @@ fn a_slice_that_does_not_count_is_named_with_what_to_do() {
         cache.source(&changes.collect::<Vec<_>>());
         cache.problems(&problems);
         let key = ObjectKey::new("default", "web");
-        cache.renew(|asked| (*asked == key).then(|| fixture.allocation.clone()));
+        cache.recompute(|asked| (*asked == key).then(|| fixture.allocation.clone()));
         let said = &cache.entries()[&key].status.message;
         assert!(said.contains(expected), "{said}");
     }
@@ -427,7 +427,7 @@ fn a_pod_that_the_selector_matches_is_named_if_it_can_be_no_endpoint() {
     let key = ObjectKey::new("default", "web");
     let mut says = |change: Change, expected: &str| {
         cache.source(&[change]);
-        cache.renew(|asked| (*asked == key).then(|| fixture.allocation.clone()));
+        cache.recompute(|asked| (*asked == key).then(|| fixture.allocation.clone()));
         let said = &cache.entries()[&key].status.message;
         assert!(said.contains(expected), "{said}");
     };

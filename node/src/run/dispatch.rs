@@ -33,9 +33,9 @@ impl Dispatcher {
             // A full queue drops the message, as the network might. The agreement protocol retransmits.
             let _ = parts.speaker.to_members.try_send(((&*to).into(), bytes));
         }
-        let mut changes = self.speaker_pools.pass(effects.speaker, pools);
+        let mut changes = self.speaker_pools.filter_changes(effects.speaker, pools);
         if let Some(inheritance) = &mut self.inheritance {
-            changes = inheritance.pass(changes, Instant::now());
+            changes = inheritance.filter_changes(changes, Instant::now());
         }
         // Even an empty first batch is sent, because it signals that the initial object list is complete.
         if !self.has_sent || !changes.is_empty() {
@@ -45,7 +45,7 @@ impl Dispatcher {
         if let Some(proxy) = &mut parts.proxy {
             let is_due = effects.proxy.is_some();
             let changes = effects.proxy.unwrap_or_default();
-            let changes = self.proxy_pools.pass(changes, pools);
+            let changes = self.proxy_pools.filter_changes(changes, pools);
             if is_due || !changes.is_empty() {
                 proxy.changes.put(changes);
             }

@@ -48,7 +48,7 @@ impl ProxyFeed {
     /// Applies the speaker's VIP status changes. The proxy needs the announced external IPs, or it would mistake them for node IPs and skip
     /// them.
     pub(super) fn update_vips(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
-        self.lan_owners.hear(changes, now);
+        self.lan_owners.record(changes, now);
         self.nodes.send_if_modified(|nodes| {
             let mut has_changed = false;
             for (ip, address) in changes {

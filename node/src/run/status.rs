@@ -54,14 +54,14 @@ impl StatusCollector {
     }
 
     /// Schedules publishing of Service statuses, and returns the status cache so that the caller can record a change.
-    pub(super) fn touch(&mut self) -> &mut StatusCache {
-        self.publisher.touch();
+    pub(super) fn mark_dirty(&mut self) -> &mut StatusCache {
+        self.publisher.mark_dirty();
         &mut self.cache
     }
 
     /// Whether Service status changes are waiting to be published.
-    pub(super) fn is_touched(&self) -> bool {
-        self.publisher.is_touched()
+    pub(super) fn is_dirty(&self) -> bool {
+        self.publisher.is_dirty()
     }
 
     /// Records object changes in the status cache, and the input problems if they changed.
@@ -69,7 +69,7 @@ impl StatusCollector {
         for change in changes {
             self.note_unused_settings(change);
         }
-        self.touch().source(changes);
+        self.mark_dirty().source(changes);
         if let Some(problems) = problems {
             self.cache.problems(problems);
         }
@@ -90,18 +90,18 @@ impl StatusCollector {
     }
 
     /// Recomputes the status of the changed Services.
-    fn renew(&mut self, authority: &mut impl Authority) {
-        self.cache.touch(authority.touched());
-        let changed = self.cache.renew(|key| authority.allocation(key));
-        self.publisher.note(changed);
+    fn recompute(&mut self, authority: &mut impl Authority) {
+        self.cache.mark_dirty(authority.touched());
+        let changed = self.cache.recompute(|key| authority.allocation(key));
+        self.publisher.record_changes(changed);
     }
 
     /// Publishes events for the proxy's problems, which change no Service's status. Returns whether [`Self::publish`] is due.
     pub(super) fn tick(&mut self, parts: &Parts, now: Instant) -> bool {
         if let Some(proxy) = &parts.proxy {
-            let is_elected = speaks(&parts.speaker.snapshot.borrow(), &self.me);
+            let is_elected = reports_for_cluster(&parts.speaker.snapshot.borrow(), &self.me);
             let proxy = proxy.snapshot.borrow();
-            let problems = self.launch.unexpected(&proxy.problems);
+            let problems = self.launch.unexpected_problems(&proxy.problems);
             self.publisher
                 .proxy_problems(&problems, self.cache.entries(), is_elected);
             // Postpone publishing: the proxy's first sync changes the status of every Service, and needs the CPU.
@@ -123,19 +123,19 @@ impl StatusCollector {
     ) {
         let has_routes = parts.bgp.snapshot.borrow().is_started;
         self.cache.routes(parts.bgp.routes.take());
-        self.renew(authority);
+        self.recompute(authority);
         let role = NodeRole {
             has_routes,
             me: &self.me,
             settled: speaker.settled && has_started,
-            elected: speaks(speaker, &self.me),
+            elected: reports_for_cluster(speaker, &self.me),
         };
         self.publisher
             .report(role, self.cache.entries(), authority.node_uid(), now);
     }
 
     /// The problem of an agent that started alone without `--key-file`, and so cannot communicate with members that joined later.
-    fn lacks_key(&self, members: usize) -> Option<Problem> {
+    fn missing_key_problem(&self, members: usize) -> Option<Problem> {
         (!self.has_key && members > 1).then(|| {
             let text = format!(
                 "there are {members} members now, but this node was started without a key, so it cannot communicate with the others and \
@@ -155,12 +155,15 @@ impl StatusCollector {
     ) -> Vec<Problem> {
         let mut problems = authority.problems();
         problems.extend(self.arguments.iter().cloned());
-        problems.extend(self.lacks_key(parts.speaker.members.borrow().len()));
+        problems.extend(self.missing_key_problem(parts.speaker.members.borrow().len()));
         problems.extend(parts.no_proxy.borrow().clone());
         problems.extend(parts.key_file.as_ref().and_then(|p| p.borrow().clone()));
         problems.extend(listeners.problems());
         if let Some(proxy) = &parts.proxy {
-            problems.extend(self.launch.unexpected(&proxy.snapshot.borrow().problems));
+            problems.extend(
+                self.launch
+                    .unexpected_problems(&proxy.snapshot.borrow().problems),
+            );
         }
         problems.extend_from_slice(&parts.bgp.snapshot.borrow().problems);
         problems
@@ -189,7 +192,7 @@ impl StatusCollector {
         listeners: &Listeners,
         authority: &mut impl Authority,
     ) -> NodeStatus {
-        self.renew(authority);
+        self.recompute(authority);
         // Snapshots are cloned, because a component blocks while its snapshot is borrowed.
         let proxy = parts.proxy.as_ref().map(|p| p.snapshot.borrow().clone());
         let bgp = parts.bgp.snapshot.borrow().clone();
@@ -232,7 +235,7 @@ impl StatusCollector {
 
 /// Whether this node reports cluster-wide problems as the elected leader. If it has never heard from some members it may be partitioned,
 /// and the Services may be fine elsewhere, so it then needs a majority.
-pub(super) fn speaks(speaker: &SpeakerSnapshot, me: &str) -> bool {
+pub(super) fn reports_for_cluster(speaker: &SpeakerSnapshot, me: &str) -> bool {
     let heard = |m: &Member| m.status != Status::Unknown;
     speaker.placer.as_deref() == Some(me) && (speaker.majority || speaker.members.iter().all(heard))
 }

@@ -12,7 +12,7 @@ use ferrolb_speaker::snapshot::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{oneshot, watch};
 
-use super::status::speaks;
+use super::status::reports_for_cluster;
 use super::*;
 use crate::identity::{Host, identify};
 use crate::observed::Observed;
@@ -143,7 +143,7 @@ async fn reports_wait_for_the_first_pass_of_the_proxy_and_half_a_second_for_the_
     let mut node = Node::new(&args(), started);
     let proxy = watch::Sender::default();
     node.parts.proxy.as_mut().unwrap().snapshot = proxy.subscribe();
-    node.status.touch();
+    node.status.mark_dirty();
     let mut now = Instant::now() + Duration::from_secs(10);
     for (is_starting, millis, is_waiting) in
         [(true, 0, true), (false, 100, true), (false, 400, false)]
@@ -151,7 +151,7 @@ async fn reports_wait_for_the_first_pass_of_the_proxy_and_half_a_second_for_the_
         now += Duration::from_millis(millis);
         proxy.send_modify(|snapshot| snapshot.is_starting = is_starting);
         node.tick(now);
-        assert_eq!(node.status.is_touched(), is_waiting);
+        assert_eq!(node.status.is_dirty(), is_waiting);
     }
 }
 
@@ -195,7 +195,7 @@ async fn a_node_ticks_fast_only_until_it_has_reported_an_event() {
     let began = Instant::now();
     node.tick(began);
     assert_eq!(node.tick_interval(), IDLE_TICK_INTERVAL);
-    node.status.touch();
+    node.status.mark_dirty();
     node.tick(began + TICK_INTERVAL);
     assert_eq!(node.tick_interval(), TICK_INTERVAL);
     node.tick(began + Duration::from_secs(1));
@@ -227,7 +227,11 @@ fn a_node_that_never_heard_some_members_speaks_for_all_only_with_a_majority() {
             members: vec![member("a", Status::Alive), member("b", other)],
             ..SpeakerSnapshot::default()
         };
-        assert_eq!(speaks(&speaker, "a"), expected, "{majority} {other:?}");
+        assert_eq!(
+            reports_for_cluster(&speaker, "a"),
+            expected,
+            "{majority} {other:?}"
+        );
     }
 }
 

@@ -98,7 +98,8 @@ impl Peer {
         ];
         let kinds = kinds.into_iter().zip(self.differences(own));
         let parts = kinds.filter(|(_, all)| !all.is_empty());
-        let parts = Vec::from_iter(parts.map(|(kind, all)| format!("{kind} {}", some_of(all))));
+        let parts =
+            Vec::from_iter(parts.map(|(kind, all)| format!("{kind} {}", abridged_list(all))));
         let text = format!(
             "its manifests differ from those of this node: {}. Put the same manifests on every node",
             parts.join("; ")
@@ -110,7 +111,7 @@ impl Peer {
 }
 
 /// Lists a few differing manifest objects for a message. Services come first, because they explain the most.
-fn some_of(mut names: Vec<&str>) -> String {
+fn abridged_list(mut names: Vec<&str>) -> String {
     names.sort_unstable_by_key(|name| (!name.starts_with("Service "), *name));
     abridged(names.iter(), MAX_OBJECTS_NAMED)
 }

@@ -28,7 +28,10 @@ pub(super) fn not_agreed(can_agree: (bool, bool)) -> (Reason, &'static str) {
 }
 
 /// Whether the IPs that the allocator `wants` differ from the agreed ones in `given`.
-pub(super) fn lacks(wants: Option<&Arc<Assignment>>, given: Option<&Arc<Assignment>>) -> bool {
+pub(super) fn differs_from_agreed(
+    wants: Option<&Arc<Assignment>>,
+    given: Option<&Arc<Assignment>>,
+) -> bool {
     let addresses = |a: Option<&Arc<Assignment>>| {
         a.map(|a| (a.cluster_ips.clone(), a.addresses.clone()))
             .unwrap_or_default()

@@ -19,7 +19,7 @@ const ROUND_JUMP_TTL: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     unsaved: Option<Problem>,
-    jumped: BTreeMap<Name, (Problem, Instant)>,
+    round_jumps: BTreeMap<Name, (Problem, Instant)>,
     yielding: Vec<Name>,
 }
 
@@ -43,15 +43,18 @@ impl Faults {
     }
 
     /// Clears the disk fault after a successful write.
-    pub(super) fn worked(&mut self) {
+    pub(super) fn clear_disk_fault(&mut self) {
         if let Some(problem) = self.unsaved.take() {
             info!("{}: assignments can be saved again", problem.subject);
         }
     }
 
     /// Records that a member sent an implausibly high Paxos round.
-    pub(super) fn jumped(&mut self, from: Name, round: u64, now: Instant) {
-        let known = self.jumped.get(&from).map(|(problem, _)| problem.clone());
+    pub(super) fn record_round_jump(&mut self, from: Name, round: u64, now: Instant) {
+        let known = self
+            .round_jumps
+            .get(&from)
+            .map(|(problem, _)| problem.clone());
         let problem = known.unwrap_or_else(|| {
             let text = format!(
                     "the node reported round {round}, which is impossibly high: the message was rejected, and the node is not accepted as \
@@ -62,12 +65,12 @@ impl Faults {
             warn!("{problem}");
             problem
         });
-        self.jumped.insert(from, (problem, now));
+        self.round_jumps.insert(from, (problem, now));
     }
 
     /// Records which members cannot write to disk, and expires old faults.
     pub(super) fn refresh<'a>(&mut self, yielding: impl Iterator<Item = &'a Name>, now: Instant) {
-        self.jumped
+        self.round_jumps
             .retain(|_, (_, at)| now.saturating_duration_since(*at) < ROUND_JUMP_TTL);
         let yielding: Vec<&Name> = yielding.collect();
         if self.yielding.iter().eq(yielding.iter().copied()) {
@@ -83,9 +86,16 @@ impl Faults {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
-        let jumped = self.jumped.values().map(|(problem, _)| problem.clone());
+        let round_jumps = self
+            .round_jumps
+            .values()
+            .map(|(problem, _)| problem.clone());
         let yielding = self.yielding.iter().map(cannot_write);
-        self.unsaved.iter().cloned().chain(jumped).chain(yielding)
+        self.unsaved
+            .iter()
+            .cloned()
+            .chain(round_jumps)
+            .chain(yielding)
     }
 }
 

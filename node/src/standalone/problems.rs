@@ -81,7 +81,9 @@ impl ProblemLog {
             known.any(|known| known.subject == p.subject && known.field == p.field)
         };
         let problems = problems.into_iter().filter(|problem| !is_known(problem));
-        let problems: Vec<Problem> = problems.map(|problem| self.placed(problem)).collect();
+        let problems: Vec<Problem> = problems
+            .map(|problem| self.with_location(problem))
+            .collect();
         let before = self.unmet.remove(key).unwrap_or_default();
         if is_agreed {
             log(&news(&problems, &before));
@@ -109,7 +111,7 @@ impl ProblemLog {
             let problem = outcome
                 .and_then(|o| o.problem(key))
                 .filter(|p| !is_known(p));
-            let problem = problem.map(|problem| self.placed(problem));
+            let problem = problem.map(|problem| self.with_location(problem));
             new.extend(replace(&mut self.of_services, key, problem));
         }
         if self.logging == Logging::On {
@@ -121,7 +123,9 @@ impl ProblemLog {
     pub(super) fn pools(&self, now: &[Problem], before: &[Problem]) {
         if self.logging == Logging::On {
             let new = news(now, before).into_iter();
-            log(&new.map(|problem| self.placed(problem)).collect::<Vec<_>>());
+            log(&new
+                .map(|problem| self.with_location(problem))
+                .collect::<Vec<_>>());
         }
     }
 
@@ -129,7 +133,10 @@ impl ProblemLog {
     pub(super) fn end_delay(&mut self, state: &State) {
         if matches!(self.logging, Logging::DelayedUntil(_)) {
             self.logging = Logging::On;
-            let of_pools = state.problems().iter().map(|p| self.placed(p.clone()));
+            let of_pools = state
+                .problems()
+                .iter()
+                .map(|p| self.with_location(p.clone()));
             log(&of_pools
                 .chain(self.of_services.values().cloned())
                 .collect::<Vec<_>>());
@@ -146,7 +153,7 @@ impl ProblemLog {
     pub(super) fn all(&self, state: &State) -> Vec<Problem> {
         let of_pools = state.problems().iter().cloned().chain(state.unadvertised());
         let mut all = self.of_source.clone();
-        all.extend(of_pools.map(|problem| self.placed(problem)));
+        all.extend(of_pools.map(|problem| self.with_location(problem)));
         all.extend(
             self.of_services
                 .values()
@@ -157,7 +164,7 @@ impl ProblemLog {
     }
 
     /// Adds the manifest location of the problem's object.
-    fn placed(&self, mut problem: Problem) -> Problem {
+    fn with_location(&self, mut problem: Problem) -> Problem {
         if problem.origin.is_empty()
             && let Some((kind, key)) = problem.subject.object()
             && let Some(origin) = self.origins.get(&(kind, key.clone()))

@@ -26,7 +26,7 @@ pub(super) struct Reports {
     /// When this node's report of in-use IPs is next sent.
     next: Option<Instant>,
     others: BTreeMap<Name, BTreeMap<IpAddr, (Owner, Instant)>>,
-    /// The in-use IPs that all members report, as of the last call of [`Reports::news`].
+    /// The in-use IPs that all members report, as of the last call of [`Reports::take_changes`].
     known: ReportedOwners,
 }
 
@@ -38,7 +38,7 @@ impl Reports {
     }
 
     /// Records another member's report of IPs in use on the LAN, or one part of it.
-    pub(super) fn hear(&mut self, from: Name, text: &str, now: Instant) {
+    pub(super) fn record(&mut self, from: Name, text: &str, now: Instant) {
         let known = self.others.entry(from).or_default();
         for (ip, owner) in lease::parse(text) {
             known.insert(ip, (owner, now));
@@ -52,7 +52,7 @@ impl Reports {
     }
 
     /// Returns the LAN IPs whose reported owner changed since the last call.
-    pub(super) fn news(&mut self, now: Instant) -> Vec<OwnerChange> {
+    pub(super) fn take_changes(&mut self, now: Instant) -> Vec<OwnerChange> {
         let fresh = |at: Instant| now.saturating_duration_since(at) < REPORT_TTL;
         self.others.retain(|_, of| {
             of.retain(|_, (_, at)| fresh(*at));
@@ -120,12 +120,12 @@ mod tests {
             let Ok(Message::Found(text)) = Message::decode(&bytes) else {
                 panic!("it must be readable")
             };
-            b.hear("a".into(), &text, now);
+            b.record("a".into(), &text, now);
         }
-        let news = b.news(now).into_iter();
+        let news = b.take_changes(now).into_iter();
         let came: ReportedOwners = news.map(|(ip, owner)| (ip, owner.unwrap())).collect();
         assert_eq!(came, all);
-        assert_eq!(b.news(now), []);
+        assert_eq!(b.take_changes(now), []);
     }
 
     #[test]
@@ -138,31 +138,31 @@ mod tests {
         a.own(&found([1], "a"), now + REPEAT_INTERVAL / 2);
         let text = a.due(now + REPEAT_INTERVAL / 2);
         assert_eq!(a.due(now + 2 * REPEAT_INTERVAL), text);
-        b.hear("a".into(), "192.0.2.1=node a,192.0.2.2=node a", now);
-        assert_eq!(b.news(now).len(), 2);
-        b.hear("a".into(), &text[0], now + REPEAT_INTERVAL);
+        b.record("a".into(), "192.0.2.1=node a,192.0.2.2=node a", now);
+        assert_eq!(b.take_changes(now).len(), 2);
+        b.record("a".into(), &text[0], now + REPEAT_INTERVAL);
         let gone = (IpAddr::from([192, 0, 2, 2]), None);
-        assert_eq!(b.news(now + REPORT_TTL), [gone]);
-        assert_eq!(b.news(now + REPEAT_INTERVAL + REPORT_TTL).len(), 1);
+        assert_eq!(b.take_changes(now + REPORT_TTL), [gone]);
+        assert_eq!(b.take_changes(now + REPEAT_INTERVAL + REPORT_TTL).len(), 1);
     }
 
     #[test]
     fn a_member_cannot_fill_the_memory() {
         let (mut reports, now) = (Reports::default(), Instant::now());
         for n in 0..10_000 {
-            reports.hear("b".into(), &format!("fd00::{n:x}=gateway"), now);
+            reports.record("b".into(), &format!("fd00::{n:x}=gateway"), now);
         }
-        assert_eq!(reports.news(now).len(), MAX_REPORTED_ADDRESSES);
+        assert_eq!(reports.take_changes(now).len(), MAX_REPORTED_ADDRESSES);
     }
 
     #[test]
     fn what_a_member_reported_before_makes_room_for_what_it_reports_now() {
         let (mut reports, now) = (Reports::default(), Instant::now());
         for n in 0..MAX_REPORTED_ADDRESSES {
-            reports.hear("b".into(), &format!("fd00::{n:x}=gateway"), now);
+            reports.record("b".into(), &format!("fd00::{n:x}=gateway"), now);
         }
-        reports.hear("b".into(), "192.0.2.1=gateway", now + REPEAT_INTERVAL);
+        reports.record("b".into(), "192.0.2.1=gateway", now + REPEAT_INTERVAL);
         let new = (IpAddr::from([192, 0, 2, 1]), Some(Owner::Gateway));
-        assert!(reports.news(now + REPEAT_INTERVAL).contains(&new));
+        assert!(reports.take_changes(now + REPEAT_INTERVAL).contains(&new));
     }
 }

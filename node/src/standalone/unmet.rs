@@ -37,7 +37,7 @@ fn node_port(
     let wanted = allocator.assignments().get(&written.key);
     let is_chosen = wanted.is_some_and(|a| a.node_ports.iter().any(|chosen| chosen.is_of(port)));
     let text = match port.node_port {
-        Some(number) => taken(number, allocator)?,
+        Some(number) => port_conflict_message(number, allocator)?,
         None if is_chosen => "is missing, and the members have not agreed on one. If this persists, there is no majority, or the leader \
                               runs an earlier version: upgrade the leader, or set a port from 30000 to 32767"
             .to_owned(),
@@ -47,11 +47,11 @@ fn node_port(
 }
 
 fn health_check_port(written: &Service, allocator: &Allocator) -> Option<(String, String)> {
-    let text = taken(written.health_check_node_port?, allocator)?;
+    let text = port_conflict_message(written.health_check_node_port?, allocator)?;
     Some(("spec.healthCheckNodePort".to_owned(), text))
 }
 
-fn taken(number: u16, allocator: &Allocator) -> Option<String> {
+fn port_conflict_message(number: u16, allocator: &Allocator) -> Option<String> {
     let holder = allocator.node_port_holder(number)?;
     Some(format!(
         "{number} is already allocated to Service {holder}: choose another port, or set a different nodePort in that Service"

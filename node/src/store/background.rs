@@ -53,7 +53,7 @@ impl Background {
         })
     }
 
-    fn lost(&self) -> StoreError {
+    fn writer_exited_error(&self) -> StoreError {
         let source = io::Error::other("the writer thread has exited");
         StoreError::io(self.store.folder(), source)
     }
@@ -82,7 +82,7 @@ impl Store for Background {
         }
         let end = self.ends.recv().await;
         self.writing = false;
-        end.unwrap_or_else(|| Err(self.lost()))
+        end.unwrap_or_else(|| Err(self.writer_exited_error()))
     }
 
     fn folder(&self) -> &Path {

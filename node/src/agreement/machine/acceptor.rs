@@ -60,7 +60,7 @@ impl Acceptor {
     }
 
     /// Whether an honest member can have reached this Paxos round.
-    pub(super) fn believes(&self, round: u64, now: Instant) -> bool {
+    pub(super) fn is_plausible_round(&self, round: u64, now: Instant) -> bool {
         self.round_limit
             .permits(self.saved.promised.round, round, now)
     }

@@ -58,8 +58,9 @@ impl Peers {
     }
 
     /// The other live members that are believed able to promise Paxos ballots and accept assignment tables.
-    fn able(&self) -> impl Iterator<Item = &Name> {
-        self.others().filter(|name| !self.suspicions.bars(name))
+    fn trusted_others(&self) -> impl Iterator<Item = &Name> {
+        self.others()
+            .filter(|name| !self.suspicions.is_distrusted(name))
     }
 
     /// The members that recently reported that they cannot write to disk.
@@ -94,7 +95,7 @@ impl Peers {
             if *name == self.me {
                 !yields
             } else {
-                !self.suspicions.bars(name)
+                !self.suspicions.is_distrusted(name)
             }
         };
         let leader = self.view.placer.as_ref().map(|placer| {
@@ -205,7 +206,7 @@ impl Peers {
                 .get(name)
                 .is_some_and(|s| s.promised > *ballot)
         };
-        let left = self.able().filter(|name| !above(name)).count();
+        let left = self.trusted_others().filter(|name| !above(name)).count();
         self.others().any(above) && !self.is_majority(1 + left)
     }
 
@@ -213,7 +214,7 @@ impl Peers {
     /// it. A round that only a minority promised is exceeded if it is close.
     pub(super) fn round_to_outbid(&self, own: u64) -> u64 {
         let promised = |name: &Name| self.statuses.get(name).map_or(0, |s| s.promised.round);
-        let mut rounds: Vec<u64> = self.able().map(promised).collect();
+        let mut rounds: Vec<u64> = self.trusted_others().map(promised).collect();
         rounds.sort_unstable();
         let enough = self.view.known / 2;
         let needed = enough.checked_sub(1).and_then(|last| rounds.get(last));

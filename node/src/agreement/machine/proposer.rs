@@ -101,7 +101,7 @@ impl Proposer {
     }
 
     /// Queues the allocator's result for proposal. Returns false, and drops the result, unless `ballot` is current.
-    pub(super) fn want(&mut self, ballot: &Ballot, assignments: Assignments) -> bool {
+    pub(super) fn queue_proposal(&mut self, ballot: &Ballot, assignments: Assignments) -> bool {
         match &mut self.role {
             Role::Leading(term) if term.ballot == *ballot => {
                 term.wanted = Some(assignments);

@@ -38,7 +38,7 @@ impl Suspicions {
     }
 
     /// Whether the member `name` must not lead.
-    pub(super) fn bars(&self, name: &Name) -> bool {
+    pub(super) fn is_distrusted(&self, name: &Name) -> bool {
         self.has(Suspicion::CannotWrite, name) || self.has(Suspicion::RoundTooHigh, name)
     }
 

@@ -87,10 +87,10 @@ pub(super) struct Reporter {
     /// Services that are served again, which has not been reported yet.
     ended: BTreeSet<ObjectKey>,
     /// Whether this node reported cluster-wide problems, as the elected leader, at the last call of `report`.
-    speaks: bool,
+    reports_for_cluster: bool,
     /// The kind and subject of each current problem of the proxy that has had its event.
-    of_proxy: BTreeSet<(String, Subject)>,
-    left: u32,
+    reported_proxy_problems: BTreeSet<(String, Subject)>,
+    tokens: u32,
     refilled: Instant,
 }
 
@@ -106,9 +106,9 @@ impl Reporter {
             lasting: BTreeSet::new(),
             cleared: BTreeSet::new(),
             ended: BTreeSet::new(),
-            speaks: false,
-            of_proxy: BTreeSet::new(),
-            left: MAX_EVENT_BURST,
+            reports_for_cluster: false,
+            reported_proxy_problems: BTreeSet::new(),
+            tokens: MAX_EVENT_BURST,
             refilled: now,
         }
     }
@@ -116,7 +116,7 @@ impl Reporter {
     /// An event for each new problem about a kube-proxy on this node, lost connections, or an unreachable node. All nodes see an
     /// unreachable node, so only the elected leader reports it.
     pub(super) fn proxy_problems(&mut self, problems: &[Problem], is_elected: bool) -> Vec<Event> {
-        let known = std::mem::take(&mut self.of_proxy);
+        let known = std::mem::take(&mut self.reported_proxy_problems);
         let mut events = Vec::new();
         for problem in problems {
             let Cause::Reported {
@@ -145,7 +145,7 @@ impl Reporter {
                     note,
                 });
             }
-            self.of_proxy.insert(identity);
+            self.reported_proxy_problems.insert(identity);
         }
         events
     }
@@ -156,12 +156,13 @@ impl Reporter {
     /// still applies. Only changed Services are examined, or all Services when this node becomes or stops being the elected member.
     pub(super) fn report(&mut self, news: StatusChanges<'_>, now: Instant) -> Vec<Event> {
         self.refill(now);
-        let speaks = news.elected && news.settled;
-        let spoke = std::mem::replace(&mut self.speaks, speaks);
+        let reports_for_cluster = news.elected && news.settled;
+        let reported_for_cluster =
+            std::mem::replace(&mut self.reports_for_cluster, reports_for_cluster);
         for key in news.changed.keys() {
             self.fault(key, news.entries.get(key), now);
         }
-        if spoke != speaks {
+        if reported_for_cluster != reports_for_cluster {
             for (key, entry) in news.entries {
                 self.fault(key, Some(entry), now);
             }
@@ -187,13 +188,13 @@ impl Reporter {
             .recent
             .first()
             .map(|(since, _)| *since + FAULT_REPORT_DELAY);
-        let lasts = lasts.map(|at| if self.left == 0 { at.max(may) } else { at });
+        let lasts = lasts.map(|at| if self.tokens == 0 { at.max(may) } else { at });
         [lasts, behind.then_some(may)].into_iter().flatten().min()
     }
 
     /// Updates a Service's fault, if this node is responsible for reporting it.
     fn fault(&mut self, key: &ObjectKey, entry: Option<&Entry>, now: Instant) {
-        let fault = entry.filter(|entry| has_fault(entry, self.speaks));
+        let fault = entry.filter(|entry| has_fault(entry, self.reports_for_cluster));
         let reason = fault.map(|entry| entry.status.reason);
         if self.faults.get(key).map(|f| f.reason) != reason {
             if let Some(before) = self.faults.remove(key) {
@@ -249,7 +250,7 @@ impl Reporter {
             }
             self.lasting.insert(key);
         }
-        let mut single = self.single(self.lasting.len());
+        let mut single = self.take_individual_tokens(self.lasting.len());
         let mut merged: BTreeMap<Reason, Merged> = BTreeMap::new();
         for key in std::mem::take(&mut self.lasting) {
             let Some((fault, entry)) = self.faults.get(&key).zip(entries.get(&key)) else {
@@ -264,7 +265,7 @@ impl Reporter {
                     reason: reason.to_string(),
                     note: note.clone(),
                 });
-            } else if merged.contains_key(&reason) || self.may() {
+            } else if merged.contains_key(&reason) || self.take_token() {
                 merged.entry(reason).or_default().add(&key, note);
             } else {
                 self.lasting.insert(key);
@@ -279,7 +280,7 @@ impl Reporter {
     }
 
     fn report_ends(&mut self, events: &mut Vec<Event>) {
-        let mut single = self.single(self.ended.len());
+        let mut single = self.take_individual_tokens(self.ended.len());
         let mut merged = Merged::default();
         for key in std::mem::take(&mut self.ended) {
             if single > 0 {
@@ -290,7 +291,7 @@ impl Reporter {
                     reason: Reason::Programmed.to_string(),
                     note: "the Service is served again".to_owned(),
                 });
-            } else if merged.count() > 0 || self.may() {
+            } else if merged.count() > 0 || self.take_token() {
                 merged.add(&key, "");
             } else {
                 self.ended.insert(key);
@@ -302,7 +303,8 @@ impl Reporter {
     }
 
     fn report_announcements(&mut self, me: &str, events: &mut Vec<Event>) {
-        let mut single = self.single(self.unreported.values().map(BTreeSet::len).sum());
+        let mut single =
+            self.take_individual_tokens(self.unreported.values().map(BTreeSet::len).sum());
         let mut merged = Merged::default();
         for (key, addresses) in std::mem::take(&mut self.unreported) {
             for ip in addresses {
@@ -316,7 +318,7 @@ impl Reporter {
                             "announcing {ip} from node \"{me}\" with protocol \"layer2\""
                         ),
                     });
-                } else if merged.count() > 0 || self.may() {
+                } else if merged.count() > 0 || self.take_token() {
                     merged.add(&key, &ip.to_string());
                 } else {
                     self.unreported.entry(key.clone()).or_default().insert(ip);
@@ -331,12 +333,12 @@ impl Reporter {
     }
 
     /// Takes rate limit tokens for up to `reports` individual events, and returns how many. The remaining reports are aggregated.
-    fn single(&mut self, reports: usize) -> u32 {
+    fn take_individual_tokens(&mut self, reports: usize) -> u32 {
         let single = match u32::try_from(reports) {
-            Ok(all) if all <= self.left => all,
-            _ => self.left.saturating_sub(RESERVED_FOR_MERGED),
+            Ok(all) if all <= self.tokens => all,
+            _ => self.tokens.saturating_sub(RESERVED_FOR_MERGED),
         };
-        self.left -= single;
+        self.tokens -= single;
         single
     }
 
@@ -345,33 +347,33 @@ impl Reporter {
         let more =
             u32::try_from(passed.as_millis() / REFILL_INTERVAL.as_millis()).unwrap_or(u32::MAX);
         if more > 0 {
-            self.left = self.left.saturating_add(more).min(MAX_EVENT_BURST);
+            self.tokens = self.tokens.saturating_add(more).min(MAX_EVENT_BURST);
             self.refilled = now;
         }
     }
 
     /// Takes one rate limit token. Returns false if none is left.
-    fn may(&mut self) -> bool {
-        let may = self.left > 0;
-        self.left = self.left.saturating_sub(1);
+    fn take_token(&mut self) -> bool {
+        let may = self.tokens > 0;
+        self.tokens = self.tokens.saturating_sub(1);
         may
     }
 }
 
-/// Whether the Service has a problem that this node must report. `speaks`: this node is the leader, so it also reports cluster-wide
+/// Whether the Service has a problem that this node must report. `reports_for_cluster`: this node is the leader, so it also reports cluster-wide
 /// problems. Problems that the controller reports are excluded.
-fn has_fault(entry: &Entry, speaks: bool) -> bool {
+fn has_fault(entry: &Entry, reports_for_cluster: bool) -> bool {
     let service = &entry.status;
     match service.state {
         // The VIP is announced, by a member whose heartbeats do not reach this node.
         ServiceState::Pending if service.reason == Reason::MemberUnheard => false,
         ServiceState::Pending => {
             let balanced = service.service_type == Some(ServiceType::LoadBalancer);
-            speaks && balanced && !service.addresses.is_empty()
+            reports_for_cluster && balanced && !service.addresses.is_empty()
         }
         ServiceState::Refused => match entry.refused {
             Some(Refused::Here) => true,
-            Some(Refused::Everywhere) => speaks,
+            Some(Refused::Everywhere) => reports_for_cluster,
             None => false,
         },
         _ => false,

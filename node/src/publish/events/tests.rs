@@ -278,7 +278,7 @@ fn what_is_over_is_not_reported_late() {
     reporter.report(&more, now);
     let now = now + FAULT_REPORT_DELAY;
     // Nothing may be reported at this moment.
-    (reporter.0.left, reporter.0.refilled) = (0, now);
+    (reporter.0.tokens, reporter.0.refilled) = (0, now);
     assert!(reporter.report(&more, now).is_empty());
     assert!(
         reporter
@@ -374,8 +374,8 @@ fn warnings(external: &str, reason: Reason, elected: bool) -> Vec<String> {
     cache.proxied([(key, Some(proxied.into()))].into());
     let mut observed = Observed::new(Settings::default()).on("a");
     observed.source(batch, now);
-    cache.touch(observed.touched());
-    let changed = cache.renew(|key| observed.allocation(key));
+    cache.mark_dirty(observed.touched());
+    let changed = cache.recompute(|key| observed.allocation(key));
     let mut reporter = super::Reporter::new(true, now);
     let mut report = |changed: &Delta<_, _>, now| {
         let news = StatusChanges {

@@ -138,7 +138,7 @@ impl Announcements {
             };
             let old = before.remove(&name);
             if old.as_ref() != Some(&announcer) {
-                self.no_longer(&name, old);
+                self.release_announcer(&name, old);
                 match &announcer {
                     Announcer::Me(own) => {
                         self.changes
@@ -152,14 +152,14 @@ impl Announcements {
             after.insert(name, announcer);
         }
         for (name, old) in before {
-            self.no_longer(&name, Some(old));
+            self.release_announcer(&name, Some(old));
         }
         if !after.is_empty() {
             self.services.insert(key.clone(), after);
         }
     }
 
-    fn no_longer(&mut self, name: &str, old: Option<Announcer>) {
+    fn release_announcer(&mut self, name: &str, old: Option<Announcer>) {
         match old {
             None => return,
             Some(Announcer::Nobody(since)) => {

@@ -49,7 +49,7 @@ pub(super) trait Objects: Sync {
     ) -> impl Future<Output = Result<String, Error>> + Send;
 
     /// Writes the `status` of a ServiceL2Status or ServiceBGPStatus.
-    fn show(
+    fn write_status(
         &self,
         node: &str,
         name: &str,
@@ -102,7 +102,12 @@ impl Objects for ApiObjects {
         Ok(made.uid().unwrap_or_default())
     }
 
-    async fn show(&self, node: &str, name: &str, announcement: &Announcement) -> Result<(), Error> {
+    async fn write_status(
+        &self,
+        node: &str,
+        name: &str,
+        announcement: &Announcement,
+    ) -> Result<(), Error> {
         let interfaces = announcement.via.iter();
         let status = L2Status {
             node: node.to_owned(),

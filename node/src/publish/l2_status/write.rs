@@ -38,7 +38,7 @@ type Owner = Option<String>;
 
 impl Writer {
     /// Starts the reconciler for this node's ServiceL2Status or ServiceBGPStatus objects, in the namespace of MetalLB's objects. Nothing is
-    /// written until `may_write` has completed and [`Writer::want`] has been called.
+    /// written until `may_write` has completed and [`Writer::set_desired`] has been called.
     pub(crate) fn start(
         client: Client,
         namespace: &str,
@@ -60,7 +60,7 @@ impl Writer {
     }
 
     /// Queues changes to the desired ServiceL2Status or ServiceBGPStatus objects. `owner` is the UID of this node's Node object.
-    pub(in crate::publish) fn want(&self, changes: Changes, owner: Option<&str>) {
+    pub(in crate::publish) fn set_desired(&self, changes: Changes, owner: Option<&str>) {
         self.changes.send(changes);
         self.owner.send_if_modified(|old| {
             let other = old.as_ref().is_none_or(|old| old.as_deref() != owner);
@@ -109,7 +109,7 @@ struct FirstRefusal(Option<Error>);
 
 impl FirstRefusal {
     /// Records a request's result, and returns whether it succeeded. Errors other than API errors are propagated.
-    fn note(&mut self, done: Result<(), Error>) -> Result<bool, Error> {
+    fn record(&mut self, done: Result<(), Error>) -> Result<bool, Error> {
         match done {
             Ok(()) => Ok(true),
             Err(error @ Error::Api(_)) => {
@@ -189,7 +189,7 @@ impl<O: Objects> Reconciler<O> {
             .map(|(n, held)| (n.clone(), held.uid.clone()))
             .collect();
         for (name, uid) in wrong {
-            if refused.note(self.delete(&name, Some(&uid)).await)? {
+            if refused.record(self.delete(&name, Some(&uid)).await)? {
                 held.remove(&name);
             }
         }
@@ -204,7 +204,7 @@ impl<O: Objects> Reconciler<O> {
             // Skip a status object that is still owned by an earlier Node object: deleting it has failed.
             if held.get(name).is_none_or(|held| held.owner == wanted.owner) {
                 let owner = wanted.owner.as_deref();
-                refused.note(self.put(held, name, announcement, owner).await)?;
+                refused.record(self.put(held, name, announcement, owner).await)?;
             }
         }
         refused.0.map_or(Ok(()), Err)
@@ -219,14 +219,14 @@ impl<O: Objects> Reconciler<O> {
         let all = match self.objects.list(None).await {
             Ok(all) => all,
             refusal => {
-                refused.note(refusal.map(drop))?;
+                refused.record(refusal.map(drop))?;
                 return Ok(orphaned.clone());
             }
         };
         let mut left = BTreeSet::new();
         for object in all {
             if orphaned.contains(&object.name)
-                && !refused.note(self.delete(&object.name, Some(&object.uid)).await)?
+                && !refused.record(self.delete(&object.name, Some(&object.uid)).await)?
             {
                 left.insert(object.name);
             }
@@ -249,13 +249,19 @@ impl<O: Objects> Reconciler<O> {
                 held.insert(name.to_owned(), made);
             }
         }
-        match self.objects.show(&self.node, name, announcement).await {
+        match self
+            .objects
+            .write_status(&self.node, name, announcement)
+            .await
+        {
             // The status object was deleted in the meantime, so create it again.
             Err(Error::Api(status)) if status.is_not_found() => {
                 held.remove(name);
                 let made = self.create(name, announcement, owner).await?;
                 held.insert(name.to_owned(), made);
-                self.objects.show(&self.node, name, announcement).await?;
+                self.objects
+                    .write_status(&self.node, name, announcement)
+                    .await?;
             }
             shown => shown?,
         }

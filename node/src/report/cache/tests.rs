@@ -113,7 +113,7 @@ impl Model {
                         .insert(key(n), allocation(n, &vips, ports, refused)),
                     None => self.services.remove(&key(n)),
                 };
-                cache.touch([key(n)].into());
+                cache.mark_dirty([key(n)].into());
             }
             Operation::Slice(n, new) => {
                 let name = slice(n, 0, 0).key;
@@ -202,8 +202,8 @@ impl Model {
                 .map(|key| (key.clone(), Some(Arc::clone(&programmed))))
                 .collect(),
         );
-        cache.touch(self.services.keys().cloned().collect());
-        cache.renew(|key| self.services.get(key).cloned());
+        cache.mark_dirty(self.services.keys().cloned().collect());
+        cache.recompute(|key| self.services.get(key).cloned());
         cache
     }
 }
@@ -236,7 +236,7 @@ proptest! {
             if !look {
                 continue;
             }
-            for (key, status) in cache.renew(|key| model.services.get(key).cloned()) {
+            for (key, status) in cache.recompute(|key| model.services.get(key).cloned()) {
                 match status {
                     Some(status) => shown.insert(key, status),
                     None => shown.remove(&key),
@@ -261,7 +261,7 @@ proptest! {
 /// The Services that the cache asked about.
 fn asked(cache: &mut StatusCache, model: &Model) -> Vec<ObjectKey> {
     let asked = RefCell::new(Vec::new());
-    cache.renew(|key| {
+    cache.recompute(|key| {
         asked.borrow_mut().push(key.clone());
         model.services.get(key).cloned()
     });
@@ -296,15 +296,15 @@ fn endpoints_are_counted_again_only_where_they_or_the_service_changed() {
     model.services.insert(key(1), allocation(1, &[1], 1, false));
     let mut cache = model.cache();
     model.step(Operation::Slice(1, Some((1, 3))), &mut cache);
-    cache.renew(|key| model.services.get(key).cloned());
+    cache.recompute(|key| model.services.get(key).cloned());
     assert_eq!(cache.entries()[&key(1)].status.endpoints.total, 3);
     // If endpoints were counted again for the next change, none would be found.
     cache.slices = EndpointIndex::default();
     model.step(Operation::Address(1, Some((0, false))), &mut cache);
-    cache.renew(|key| model.services.get(key).cloned());
+    cache.recompute(|key| model.services.get(key).cloned());
     assert_eq!(cache.entries()[&key(1)].status.endpoints.total, 3);
     model.step(Operation::Service(1, Some((vec![1], 2, false))), &mut cache);
-    cache.renew(|key| model.services.get(key).cloned());
+    cache.recompute(|key| model.services.get(key).cloned());
     assert_eq!(cache.entries()[&key(1)].status.endpoints.total, 0);
 }
 
@@ -326,7 +326,7 @@ fn an_advertisement_that_cannot_be_read_is_named_where_one_is_missing() {
     model.step(Operation::Programmed(1, Some(true)), &mut cache);
     let mut says = |problems: &[Problem], text: &str| {
         cache.problems(problems);
-        cache.renew(|key| model.services.get(key).cloned());
+        cache.recompute(|key| model.services.get(key).cloned());
         let message = &cache.entries()[&key(1)].status.message;
         assert!(message.contains(text), "{message}");
     };

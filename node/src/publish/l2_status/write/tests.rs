@@ -64,7 +64,12 @@ impl Objects for Memory {
         Ok(uid)
     }
 
-    async fn show(&self, node: &str, name: &str, shown: &Announcement) -> Result<(), Error> {
+    async fn write_status(
+        &self,
+        node: &str,
+        name: &str,
+        shown: &Announcement,
+    ) -> Result<(), Error> {
         self.written();
         let mut objects = self.objects.lock().unwrap();
         let object = objects.get_mut(name).ok_or(refusal(404, "NotFound"))?;
