@@ -30,7 +30,7 @@ impl FromStr for Forwarding {
             "nat" => Ok(Self::Nat),
             "direct" => Ok(Self::Direct),
             _ => Err(format!(
-                "{} is no forwarding method: write direct or nat",
+                "{} is not a forwarding method: write direct or nat",
                 quoted(text)
             )),
         }
@@ -57,18 +57,18 @@ pub enum Exclusion {
 impl fmt::Display for Exclusion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OtherLan => "is not on the LAN of the address",
+            Self::OtherLan => "is not on the LAN of the VIP",
             Self::Unsupported => {
                 "runs an older version, another proxy, or a kernel without nft_fwd_netdev"
             }
             Self::Silent => "is down or starting",
             Self::Unanswered => {
-                "does not return probes, as when a switch filters source addresses, a hypervisor drops invalid packets, or its MTU is smaller"
+                "does not return probes, as when a switch filters source IPs, a hypervisor drops invalid packets, or its MTU is smaller"
             }
             Self::NoRouteToClients => {
                 "cannot answer some clients, because its route to them leads elsewhere (its log names one)"
             }
-            Self::NoMember => "is no member",
+            Self::NoMember => "is not a member",
         })
     }
 }
@@ -224,7 +224,7 @@ impl DirectStatus {
             }
         });
         let more = self.excluded.len().saturating_sub(MAX_NAMED_NODES);
-        let more = (more > 0).then(|| format!("{more} more are left out"));
+        let more = (more > 0).then(|| format!("{more} more nodes are excluded"));
         Vec::from_iter(named.chain(more)).join("; ")
     }
 }

@@ -354,14 +354,14 @@ impl Consequence {
         let is_input = *subject == Subject::Input;
         match self {
             Self::Nothing | Self::Partial => None,
-            Self::UnknownAnnouncers => Some("so it is not known who announces what"),
-            Self::UnknownReasons => Some("so it is not known why an address is not announced"),
-            Self::UnknownAgents => Some("so it is not known on which nodes an agent runs"),
-            Self::Kept if is_input => Some("what it held before stays in force"),
+            Self::UnknownAnnouncers => Some("so the announcing nodes are unknown"),
+            Self::UnknownReasons => Some("so it is not known why a VIP is not announced"),
+            Self::UnknownAgents => Some("so it is not known which nodes run an agent"),
+            Self::Kept if is_input => Some("its previous content stays in force"),
             Self::Kept => Some("its previous version stays in force"),
             Self::Rest => Some("the rest of it is used"),
             Self::Defaults => Some("the defaults are used"),
-            Self::Frozen => Some("everything stays as it is until that changes"),
+            Self::Frozen => Some("the current state is kept until this is resolved"),
             Self::Unused if is_input => Some("nothing in it is used"),
             Self::Unused => Some("this object is not used until that is corrected"),
         }
@@ -408,8 +408,8 @@ impl fmt::Display for Cause {
             }
             Self::Unreadable { what, error } => {
                 let what = match what {
-                    Unreadable::Manifests => "the manifests folder",
-                    Unreadable::Folder => "this folder",
+                    Unreadable::Manifests => "the manifests directory",
+                    Unreadable::Folder => "this directory",
                     Unreadable::File => "this file",
                 };
                 write!(f, "{what} cannot be read: {error}")
@@ -429,7 +429,7 @@ impl fmt::Display for Cause {
                 ),
                 Excess::Endpoints => write!(
                     f,
-                    "the Services select so many Pods that a Service has at most {most} endpoints, one for each port of a Pod: let those that select the most select fewer"
+                    "the Services select so many Pods that a Service has at most {most} endpoints, one for each port of a Pod: narrow the broadest selectors"
                 ),
             },
             Self::Api { refusal } => write!(f, "{refusal}"),
@@ -444,9 +444,7 @@ impl fmt::Display for Cause {
                     let more = number - MAX_NAMED_OWNERS;
                     write!(f, " and {more} more (`ferrolb status -o json` names them)")?;
                 }
-                f.write_str(
-                    ". From now on no Service gets these addresses: take them out of the pool",
-                )
+                f.write_str(". From now on no Service gets these IPs: remove them from the pool")
             }
         }
     }

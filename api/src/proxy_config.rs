@@ -67,7 +67,7 @@ pub struct ProxyConfig {
 impl ProxyConfig {
     /// A warning that ferrolb serves no NodePorts on 127.0.0.1, if kube-proxy would do so by default with this configuration.
     pub fn localhost_note(&self) -> Option<&'static str> {
-        let note = "node ports do not answer at 127.0.0.1, as they do by default in kube-proxy's iptables mode: connect to an address of the node, \
+        let note = "node ports do not answer at 127.0.0.1, as they do by default in kube-proxy's iptables mode: connect to a node IP, \
                     and set iptables.localhostNodePorts to false";
         self.implies_localhost_node_ports.then_some(note)
     }

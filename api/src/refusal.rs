@@ -135,7 +135,7 @@ impl fmt::Display for Refusal {
             }
             Self::UnknownKind { kind } => write!(
                 f,
-                "the API server does not know {kind}: apply the definitions that `ferrolb crds` prints"
+                "the API server does not know {kind}: apply the CRDs that `ferrolb crds` prints"
             ),
             Self::AlreadyExists => f.write_str("an object of that name already exists"),
             Self::Expired => f.write_str(

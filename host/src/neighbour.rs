@@ -30,7 +30,7 @@ pub fn probe(addresses: &[IpAddr]) {
                         _ = socket.send_to(&[], (*to, DISCARD_PORT));
                     }
                 }
-                Err(error) => tracing::debug!(%error, "no socket to ask for hosts"),
+                Err(error) => tracing::debug!(%error, "cannot open a socket for neighbour probes"),
             }
         }
     }

@@ -82,7 +82,7 @@ impl Default for Settings {
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
     /// The directory does not exist or cannot be read.
-    #[error("the manifests folder {} cannot be read: {error}; create it or name another one", dir.display())]
+    #[error("the manifests directory {} cannot be read: {error}; create it or name another one", dir.display())]
     Unreadable {
         /// The directory's path.
         dir: PathBuf,
@@ -90,7 +90,7 @@ pub enum FilesError {
         error: std::io::Error,
     },
     /// The path is not a directory.
-    #[error("{} is not a folder: name the folder that holds the manifests", .0.display())]
+    #[error("{} is not a directory: specify the directory that contains the manifests", .0.display())]
     NotAFolder(PathBuf),
 }
 
@@ -195,7 +195,7 @@ impl FilesSource {
                 self.settle.step(scan, Instant::now())
             }
             Err(error) => {
-                tracing::error!(%error, "reading the manifests folder failed; ferrolb reads it again");
+                tracing::error!(%error, "reading the manifests directory failed; retrying");
                 None
             }
         };
@@ -212,7 +212,7 @@ impl FilesSource {
     /// Reports that reading the directory takes too long.
     fn report_slow_scan(&mut self) -> Option<Batch> {
         let limit = self.settings.patience;
-        tracing::warn!(folder = %self.dir.display(), "reading the manifests folder has taken more than {limit:?}, and goes on. It is very large, or its file system does not answer");
+        tracing::warn!(folder = %self.dir.display(), "reading the manifests directory has taken more than {limit:?} and is still in progress. The directory is very large, or its file system is unresponsive");
         let scan = Scan {
             missing: Some(format!(
                 "{}: reading it takes more than {limit:?}",

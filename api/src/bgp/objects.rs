@@ -201,7 +201,7 @@ impl BgpObjects {
                     "spec.aggregationLengthV6"
                 };
                 let text = format!(
-                    "would attract addresses outside of pool {}: use at least {least}",
+                    "would attract traffic for IPs outside pool {}: use at least {least}",
                     quoted(pool.key.name())
                 );
                 return Err(invalid(field, text));

@@ -25,7 +25,7 @@ pub enum RangeError {
     #[error("{0} is neither a CIDR (192.0.2.0/28) nor a range (192.0.2.10-192.0.2.20)")]
     Form(String),
     /// The input has a typographic dash instead of a hyphen.
-    #[error("{0} has a typographic dash: write the hyphen of the keyboard (192.0.2.10-192.0.2.20)")]
+    #[error("{0} has a typographic dash: use an ASCII hyphen (192.0.2.10-192.0.2.20)")]
     Dash(String),
     /// The input is a single IP without a prefix length.
     #[error("{text} is a single address: write {cidr}")]
@@ -52,7 +52,7 @@ pub enum RangeError {
     #[error("{0} mixes IPv4 and IPv6: write one range per family")]
     MixedFamilies(String),
     /// The range contains loopback, multicast or unspecified addresses.
-    #[error("{text} holds {address}, which no Service can have: leave it out")]
+    #[error("{text} contains {address}, which no Service can have: exclude that IP")]
     Unusable {
         /// The invalid range, quoted for the error message.
         text: String,

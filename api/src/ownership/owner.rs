@@ -79,13 +79,13 @@ impl fmt::Display for Owner {
             Self::Node(name) => write!(f, "Node {name}"),
             Self::ApiServer => f.write_str("the API server"),
             Self::ClusterIp(key) => write!(f, "Service {key} as its ClusterIP"),
-            Self::ServiceRange(net) => write!(f, "the range of ClusterIPs {net}"),
-            Self::LoadBalancer(key) => write!(f, "Service {key} as its load-balancer address"),
+            Self::ServiceRange(net) => write!(f, "the Service CIDR {net}"),
+            Self::LoadBalancer(key) => write!(f, "Service {key} as its load-balancer IP"),
             Self::Pod(key) => write!(f, "Pod {key}"),
             Self::Endpoint(slice) => write!(f, "a pod in EndpointSlice {slice}"),
-            Self::PodRange(net) => write!(f, "the range of pods {net}"),
-            Self::Gateway => f.write_str("a gateway in the routes of the nodes"),
-            Self::Peer => f.write_str("the other end of a point-to-point link of a node"),
+            Self::PodRange(net) => write!(f, "the pod CIDR {net}"),
+            Self::Gateway => f.write_str("a gateway in the nodes' routes"),
+            Self::Peer => f.write_str("the peer on a node's point-to-point link"),
             Self::Interface => f.write_str("an interface of this node"),
             Self::Network(net) => write!(f, "subnet {net} as its network address"),
             Self::Broadcast(net) => write!(f, "subnet {net} as its broadcast address"),
@@ -94,7 +94,7 @@ impl fmt::Display for Owner {
             Self::Previous => {
                 f.write_str("its previous Service until the pool's ferrolb.io/reuse-delay ends")
             }
-            Self::External(key) => write!(f, "Service {key} as its external address"),
+            Self::External(key) => write!(f, "Service {key} as its external IP"),
         }
     }
 }

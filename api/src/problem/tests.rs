@@ -63,8 +63,8 @@ fn a_problem_names_place_object_and_field_and_says_what_follows() {
             "a.yaml:4: Service default/web: spec.ports[0].port: 0 is not a port",
             "Service default/web: there is no pool x",
             "IPAddressPool: the API server does not accept these credentials: renew the token or the kubeconfig; \
-             everything stays as it is until that changes",
-            "the manifests folder cannot be read: gone; everything stays as it is until that changes",
+             the current state is kept until this is resolved",
+            "the manifests directory cannot be read: gone; the current state is kept until this is resolved",
             "proxy: no route",
             "speaker: 192.0.2.1: another host claims it",
             "b.yaml:1: Ingress default/web: the same object is also defined at a.yaml:1, and that definition is used: remove one of them; this object is not used until that is corrected",

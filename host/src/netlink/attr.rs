@@ -95,11 +95,11 @@ impl<'a> Iterator for Attributes<'a> {
         }
         let rest = std::mem::take(&mut self.rest);
         let [l0, l1, k0, k1, ..] = *rest else {
-            return Some(Err(Malformed("bytes behind the last attribute")));
+            return Some(Err(Malformed("bytes after the last attribute")));
         };
         let length = usize::from(u16::from_ne_bytes([l0, l1]));
         let Some(value) = rest.get(HEADER..length) else {
-            return Some(Err(Malformed("the length of an attribute")));
+            return Some(Err(Malformed("invalid attribute length")));
         };
         // The padding of the last attribute may be missing.
         self.rest = rest.get(length.next_multiple_of(HEADER)..).unwrap_or(&[]);

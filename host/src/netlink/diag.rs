@@ -47,7 +47,7 @@ impl InetSocket {
 fn decode(payload: &[u8]) -> Result<InetSocket, Malformed> {
     let (header, attributes) = Attributes::split::<ANSWER_BYTES>(payload)?;
     if !FAMILIES.contains(&header[0]) {
-        return Err(Malformed("the family of a socket"));
+        return Err(Malformed("unknown socket family"));
     }
     Ok(InetSocket {
         family: header[0],

@@ -48,7 +48,7 @@ pub(super) fn open(protocol: isize, large: bool) -> io::Result<netlink_sys::Sock
             .or_else(|_| setsockopt(&socket, SndBuf, &SOCKET_BUFFER_BYTES))
             .and_then(|()| setsockopt(&socket, RcvBufForce, &SOCKET_BUFFER_BYTES));
         if let Err(error) = enlarged {
-            tracing::debug!(%error, "the netlink buffer stays small, long transactions are split");
+            tracing::debug!(%error, "cannot enlarge the netlink buffer, so long transactions are split");
         }
     }
     Ok(socket)

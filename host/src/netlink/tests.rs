@@ -26,10 +26,7 @@ fn all(block: &[u8]) -> Vec<Attribute> {
 #[test]
 fn attributes_are_read_as_far_as_their_lengths_add_up() {
     let bad = |what| Err(Malformed(what));
-    let (length, tail) = (
-        "the length of an attribute",
-        "bytes behind the last attribute",
-    );
+    let (length, tail) = ("invalid attribute length", "bytes after the last attribute");
     let whole = [nla(1, &[7]), nla(0x8002, &nla(3, &[1, 2, 3, 4]))].concat();
     let nested = (2, nla(3, &[1, 2, 3, 4]));
     let cases: [(&str, Vec<u8>, Vec<Attribute>); 9] = [

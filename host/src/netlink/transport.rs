@@ -98,7 +98,7 @@ impl<S: Socket> Transport<S> {
     /// Drains or reopens the netlink socket after a lost reply.
     pub(super) fn recover(&mut self, error: &io::Error) {
         if is_overrun(error) {
-            tracing::debug!(channel = self.name, "the kernel dropped answers (ENOBUFS)");
+            tracing::debug!(channel = self.name, "the kernel dropped replies (ENOBUFS)");
             self.drain();
         } else {
             tracing::warn!(channel = self.name, %error, "the kernel did not answer");

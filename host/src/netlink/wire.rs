@@ -79,7 +79,7 @@ pub(super) fn replies(datagram: &[u8]) -> impl Iterator<Item = Result<Reply<'_>,
 
 /// Parses the first message and advances `rest`. Returns `None` for `NLMSG_NOOP` and `NLMSG_OVERRUN`.
 fn reply<'a>(rest: &mut &'a [u8]) -> Result<Option<Reply<'a>>, Malformed> {
-    let cut = Malformed("a message that is cut off");
+    let cut = Malformed("truncated message");
     let bytes = *rest;
     let header = NetlinkBuffer::new_checked(bytes).map_err(|_| cut)?;
     let length = header.length() as usize;

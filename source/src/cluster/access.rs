@@ -57,7 +57,7 @@ pub enum AccessError {
     Proxy(String),
     /// The process is not running in a pod, or the pod has no service account.
     #[error(
-        "the address of the API server is unknown ({0}): give --kubeconfig FILE, or --manifests DIR to run without an API server"
+        "the address of the API server is unknown ({0}): pass --kubeconfig FILE, or --manifests DIR to run without an API server"
     )]
     NoPod(Box<kube::config::InClusterError>),
     /// Certificates or a client key cannot be used.

@@ -21,7 +21,7 @@ pub async fn addresses(url: &str) -> Vec<SocketAddr> {
     };
     warn!(
         server = place,
-        "the addresses of the API server are unknown ({why}), so a Service could take them with spec.externalIPs"
+        "the API server's IPs are unknown ({why}), so a Service could take them with spec.externalIPs"
     );
     Vec::new()
 }

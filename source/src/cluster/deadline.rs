@@ -53,7 +53,7 @@ pub(super) enum Late {
     #[error("no data arrived for {0:?}")]
     Silent(Duration),
     /// The response was still incomplete after this long.
-    #[error("the answer was not complete after {0:?}")]
+    #[error("the response was not complete after {0:?}")]
     Slow(Duration),
     /// A watch outlived its timeout and grace period.
     #[error("a watch lasted {0:?}, although it should have ended earlier")]

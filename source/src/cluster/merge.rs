@@ -191,7 +191,7 @@ impl Merge {
         for watch in self.watches.iter().filter(|w| !w.ready) {
             let why = match &watch.fault {
                 Some(why) => why.to_string(),
-                None => "the API server has not sent all of them yet".to_owned(),
+                None => "the API server has not sent the complete list yet".to_owned(),
             };
             kinds.entry(why).or_default().push(watch.kind.to_string());
         }

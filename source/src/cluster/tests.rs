@@ -97,7 +97,7 @@ fn nothing_is_delivered_before_every_watch_has_its_first_list() {
     assert_eq!(merge.take(), None);
     assert_eq!(
         merge.waits_for(),
-        ["Node: the API server has not sent all of them yet"]
+        ["Node: the API server has not sent the complete list yet"]
     );
     merge.hear(NODES, failed("refused"));
     assert_eq!(merge.take(), None);
@@ -157,7 +157,7 @@ fn a_list_that_breaks_off_removes_nothing() {
     assert!(batch.changes.is_empty());
     assert_eq!(
         batch.problems.unwrap()[0].to_string(),
-        "Service: refused; everything stays as it is until that changes"
+        "Service: refused; the current state is kept until this is resolved"
     );
     list(&mut merge, &["a", "b"]);
     let batch = merge.take().unwrap();
@@ -180,8 +180,8 @@ fn a_plain_not_found_means_missing_definitions_for_metallbs_kinds_and_a_wrong_se
     let error = kube::runtime::watcher::Error::InitialListFailed(error);
     for resource in resources(&Settings::default()) {
         let expected = match resource.kind() {
-            Kind::IpAddressPool | Kind::L2Advertisement => "apply the definitions",
-            kind if kind.is_bgp() => "apply the definitions",
+            Kind::IpAddressPool | Kind::L2Advertisement => "apply the CRDs",
+            kind if kind.is_bgp() => "apply the CRDs",
             _ => "not a Kubernetes API server",
         };
         let said = refusal(&error, &resource).to_string();
@@ -221,7 +221,7 @@ fn a_server_that_is_away_is_reported_once_whatever_the_attempts_end_with() {
     assert_eq!(
         told(&mut merge).unwrap(),
         [
-            "Service: the API server does not answer (reset by peer); everything stays as it is until that changes"
+            "Service: the API server does not answer (reset by peer); the current state is kept until this is resolved"
         ]
     );
     for attempt in ["refused", "reset by peer", "timed out"] {
@@ -231,7 +231,7 @@ fn a_server_that_is_away_is_reported_once_whatever_the_attempts_end_with() {
     merge.hear(SERVICES, failed("not allowed"));
     assert_eq!(
         told(&mut merge).unwrap(),
-        ["Service: not allowed; everything stays as it is until that changes"]
+        ["Service: not allowed; the current state is kept until this is resolved"]
     );
 }
 
@@ -370,7 +370,7 @@ async fn not_found_for_a_kind_that_every_cluster_has_is_no_empty_list() {
         assert_eq!(start(&mut source).await, None, "{resource}");
         let said = source.waits_for().concat();
         assert!(said.contains(&format!("not know {resource}")), "{said}");
-        assert!(said.contains("correct its address"), "{said}");
+        assert!(said.contains("check the API server address"), "{said}");
         server.refuse(resource, None);
         assert!(start(&mut source).await.is_some(), "{resource}");
     }

@@ -360,7 +360,7 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
                 _ => match refused(status, &right) {
                     Refusal::NotFound { .. } => Refusal::NotFound {
                         said: format!(
-                            "the server does not know {of_group}, which every cluster has: correct its address, or what is in front of it"
+                            "the server does not know {of_group}, which every cluster has: check the API server address and any proxy in front of it"
                         ),
                     },
                     other => other,

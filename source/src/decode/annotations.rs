@@ -87,7 +87,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
     }
     if let Some(error) = errors.into_iter().next() {
         request.annotations.invalid = Some(error.to_string());
-        let text = "this Service gets no new address";
+        let text = "this Service gets no new load-balancer IP";
         request.notes.push(error.until_then(text));
     }
     if let Some(text) = prefixed(map, OWN_PREFIX, SCHEDULER) {
@@ -196,10 +196,10 @@ pub(super) fn unknown_own<'m>(
         name.is_some_and(|name| !has.contains(&name))
     });
     let known = move || match has {
-        [] => "it has none of ferrolb's".to_owned(),
+        [] => "it supports no ferrolb annotations".to_owned(),
         [one] => format!("the only one is {OWN_PREFIX}{one}"),
         all => format!(
-            "those that exist are {OWN_PREFIX}{}",
+            "valid annotations are {OWN_PREFIX}{}",
             all.join(&format!(", {OWN_PREFIX}"))
         ),
     };
@@ -228,7 +228,7 @@ fn unknown(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> +
                 "there is no such annotation (did you mean {prefix}{near}?), so it is ignored"
             ),
             None => format!(
-                "there is no such annotation (those that exist are {prefix}{}), so it is ignored",
+                "there is no such annotation (valid annotations are {prefix}{}), so it is ignored",
                 NAMES.join(&format!(", {prefix}"))
             ),
         };
@@ -247,7 +247,7 @@ fn twice(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '
     requests.filter(other).map(move |name| {
         FieldError::new(
             format!("metadata.annotations[{second}{name}]"),
-            format!("it has no effect, because {first}{name} is there too: remove one of them"),
+            format!("it has no effect, because {first}{name} is also set: remove one of them"),
         )
     })
 }

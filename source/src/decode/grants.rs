@@ -49,7 +49,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) ->
         ],
     ));
     // Fail closed: an invalid value disables cross-namespace sharing.
-    let so = "so Services of different namespaces share no address";
+    let so = "so Services in different namespaces cannot share an IP";
     let shared = truth(map, SHARE_ACROSS_NAMESPACES, true, so);
     grants.fenced = !grants.notes.or(shared, false);
     grants.reuse_delay = grants.errors.or_default(reuse_delay(map));
@@ -134,7 +134,7 @@ fn reservation(
         return Err(format!("{} is not an IP address", quoted(text)));
     };
     if !ranges.iter().any(|r| (r.first..=r.last).contains(&ip)) {
-        return Err(format!("the pool does not have {ip}"));
+        return Err(format!("the pool does not contain {ip}"));
     }
     let mut of_service = others.iter().filter(|(_, other)| *other == service);
     match of_service.find(|(other, _)| Family::of(*other) == Family::of(ip)) {

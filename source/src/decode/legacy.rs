@@ -274,7 +274,7 @@ fn read_pool(
     if !is_routed && !advertisements.is_empty() {
         return Err(FieldError::new(
             field("bgp-advertisements"),
-            "a layer2 pool cannot have them: remove them",
+            "a layer2 pool cannot have BGP advertisements: remove them",
         ));
     }
     let ranges = pool::ranges(&field("addresses"), &raw.addresses.unwrap_or_default())?;

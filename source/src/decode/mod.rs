@@ -248,13 +248,13 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
     }
     let Some(kind_name) = text(value, "/kind") else {
         let fix = advice::of(value).filter(|_| value.get("metadata").is_none());
-        let fix = fix.unwrap_or("say what the object is");
+        let fix = fix.unwrap_or("set the object's kind");
         return broken("kind", format!("is missing: {fix}"));
     };
     let Some(api_version) = text(value, "/apiVersion") else {
         return broken(
             "apiVersion",
-            "is missing: say which version of the kind this is".into(),
+            "is missing: set the object's API version".into(),
         );
     };
     let kind = match kind(kind_name, api_version) {

@@ -175,7 +175,7 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
             format!("{one} is the same as {other} in this list: remove one of them")
             } else {
             format!(
-                "{one} overlaps {other} in this list, and the addresses in both count once: take them out of one"
+                "{one} overlaps {other} in this list, and the addresses in both count once: remove the overlap from one range"
             )
         };
         FieldError::new(format!("{field}[{i}]"), message)

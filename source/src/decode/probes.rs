@@ -86,7 +86,7 @@ fn within(field: &str, error: FieldError) -> FieldError {
 /// The warning that the probe annotation is ignored in a cluster. For a manifest directory, [`add`] removes the warning
 /// and decodes the probe.
 pub(super) fn only_in_a_folder() -> FieldError {
-    let text = "ferrolb runs probes only for a folder of manifests, so it is ignored";
+    let text = "ferrolb runs probes only for a manifests directory, so it is ignored";
     FieldError::new(
         format!("metadata.annotations[{OWN_PREFIX}{READINESS_PROBE}]"),
         text,
@@ -225,7 +225,7 @@ fn read(
     if probe.host == "localhost"
         || address::parse(&probe.host).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified())
     {
-        let text = "its host is not the backend as a node sees it, so it is not run, and the backend counts as ready: leave out the host";
+        let text = "its host is not the backend as a node sees it, so the probe is not run, and the backend counts as ready: remove the host field";
         notes.push(FieldError::new("", text));
         return Ok(None);
     }
@@ -258,7 +258,7 @@ fn handler(
         Some(name) => FieldError::new(
             "port",
             format!(
-                "no port is named {}: use one that is, or a number",
+                "no port is named {}: use an existing port name or a number",
                 quoted(name)
             ),
         ),
@@ -283,8 +283,7 @@ fn handler(
         name.parse::<HeaderName>().is_err() || value.parse::<HeaderValue>().is_err()
     };
     if let Some(index) = headers.iter().position(is_wrong) {
-        let text =
-            "is no HTTP header: write a name without spaces or a colon, and a value on one line";
+        let text = "is not a valid HTTP header: write a name without spaces or a colon, and a value on one line";
         return Err(FieldError::new(format!("httpHeaders[{index}]"), text));
     }
     let path = request_target(&raw.path.unwrap_or_default());

@@ -92,7 +92,7 @@ fn families(spec: &Spec, wrong: &mut Errors) -> (DualStack, Option<Family>) {
             }
         };
         if families.contains(&family) {
-            let text = format!("{family} is there twice: name each family once");
+            let text = format!("{family} is listed twice: name each family once");
             wrong.push(FieldError::new(format!("{FIELD}[{i}]"), text));
             continue;
         }
@@ -246,7 +246,7 @@ fn source_ranges(list: &[String], notes: &mut Errors) -> Vec<IpNet> {
             Ok(range) => ranges.push(range),
             Err(mut error) => {
                 error.message.push_str(
-                    "; a family that has no other range lets nobody in until it is corrected",
+                    "; a family that has no other range rejects all clients until this range is corrected",
                 );
                 notes.push(error);
                 bad = true;

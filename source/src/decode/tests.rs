@@ -212,11 +212,11 @@ fn a_port_with_an_error_is_not_served_and_costs_the_others_nothing() {
         ),
         (
             "{name: b, port: 1}",
-            "port: 1/TCP is there twice: remove one",
+            "port: 1/TCP is listed twice: remove one",
         ),
         (
             "{name: a, port: 2}",
-            "name: \"a\" is there twice: give each port its own name",
+            "name: \"a\" is listed twice: give each port its own name",
         ),
         (
             "{name: b, port: 2, protocol: tcp}",
@@ -463,7 +463,7 @@ fn a_bad_request_for_addresses_costs_the_service_nothing_else() {
         ),
     ] {
         let (s, problems) = requesting(&annotations, spec);
-        let until = "until then this Service gets no new address";
+        let until = "until then this Service gets no new load-balancer IP";
         assert_eq!(problems, [format!("{expected}; {until}")]);
         assert!(s.annotations().invalid.is_some());
         assert_eq!(s.ports.len(), 1);
@@ -605,7 +605,7 @@ fn a_range_of_two_families_is_refused() {
 
 #[test]
 fn a_pool_whose_ranges_overlap_has_the_addresses_of_all() {
-    let overlap = "overlaps 192.0.2.0/28 in this list, and the addresses in both count once: take them out of one";
+    let overlap = "overlaps 192.0.2.0/28 in this list, and the addresses in both count once: remove the overlap from one range";
     let again = "is the same as 192.0.2.0/28 in this list: remove one of them";
     for (texts, ranges, expected) in [
         (
@@ -677,11 +677,11 @@ fn addresses_that_are_none_are_refused() {
         ),
         (
             "[127.0.0.0/8]",
-            "\"127.0.0.0/8\" holds 127.0.0.0, which no Service can have: leave it out",
+            "\"127.0.0.0/8\" contains 127.0.0.0, which no Service can have: exclude that IP",
         ),
         (
             "[223.0.0.0-225.0.0.0]",
-            "\"223.0.0.0-225.0.0.0\" holds 224.0.0.0, which no Service can have: leave it out",
+            "\"223.0.0.0-225.0.0.0\" contains 224.0.0.0, which no Service can have: exclude that IP",
         ),
     ] {
         assert_eq!(
@@ -808,7 +808,7 @@ fn the_old_configmap_is_strict() {
     assert_eq!(
         problems,
         [
-            "a.yaml:12: ConfigMap metallb-system/config: data.config.address-pools[0].bgp-advertisements: a layer2 pool cannot have them: remove them"
+            "a.yaml:12: ConfigMap metallb-system/config: data.config.address-pools[0].bgp-advertisements: a layer2 pool cannot have BGP advertisements: remove them"
         ]
     );
     assert_eq!(config.broken, ["a"]);
@@ -1024,11 +1024,11 @@ fn objects_without_identity_are_reported() {
         ),
         (
             "apiVersion: v1\n",
-            "a.yaml:1: object: kind: is missing: say what the object is",
+            "a.yaml:1: object: kind: is missing: set the object's kind",
         ),
         (
             "kind: Service\n",
-            "a.yaml:1: Service: apiVersion: is missing: say which version of the kind this is",
+            "a.yaml:1: Service: apiVersion: is missing: set the object's API version",
         ),
         (
             "kind: Service\napiVersion: v1\n",
@@ -1259,7 +1259,7 @@ fn a_forwarding_method_is_read_and_a_wrong_one_costs_the_service_nothing_else() 
     }
     let (wrong, problems) = annotated("dsr");
     assert_eq!(wrong.annotations().invalid, None);
-    let said = "[ferrolb.io/forwarding]: \"dsr\" is no forwarding method: write direct or nat";
+    let said = "[ferrolb.io/forwarding]: \"dsr\" is not a forwarding method: write direct or nat";
     assert!(
         problems.len() == 1 && problems[0].contains(said),
         "{problems:?}"
@@ -1282,7 +1282,7 @@ fn a_scheduler_is_read_and_a_wrong_one_costs_the_service_nothing_else() {
         ),
         (
             "schedular: wlc",
-            "metadata.annotations[ferrolb.io/schedular]: this kind has no such annotation (those that exist are \
+            "metadata.annotations[ferrolb.io/schedular]: this kind has no such annotation (valid annotations are \
              ferrolb.io/scheduler, ferrolb.io/forwarding), so it is ignored",
         ),
     ] {

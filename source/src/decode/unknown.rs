@@ -74,7 +74,7 @@ fn no_such(name: &str, known: &[&str]) -> String {
     match nearest(name, known) {
         Some(near) => format!("there is no such field (did you mean {near}?)"),
         None => format!(
-            "there is no such field (those that exist are {})",
+            "there is no such field (valid fields are {})",
             known.join(", ")
         ),
     }

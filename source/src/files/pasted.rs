@@ -67,7 +67,7 @@ pub(super) fn cause(document: &str, at: usize) -> Option<(usize, &'static str)> 
     let mut lines = lines.filter(|(text, _)| !is_blank(text)).enumerate();
     lines.find_map(|(nth, (text, line))| {
         let cause = if text.contains('\0') {
-            "it has zero bytes, so the file is damaged, or UTF-16 was appended to it: save it as UTF-8"
+            "it contains NUL bytes, so the file is damaged, or UTF-16 was appended to it: save it as UTF-8"
         } else if text.contains('\u{1b}') {
             "it has the colour codes of a terminal: write the file without colours"
         } else if text.starts_with("<<<<<<<") {

@@ -156,13 +156,13 @@ impl Scanner {
             Problem::new(Subject::Input, cause).at(path.clone())
         };
         if !prefix.is_empty() {
-            let text = "a folder within a subfolder is not read: move its files up, or validate it as a separate path";
+            let text = "a directory within a subdirectory is not read: move its files up, or validate it as a separate path";
             scan.problems.push(misplaced(text.into()));
         } else if self.disk.is_link(full) {
-            let text = "a link to a folder is not followed: make it a folder of its own";
+            let text = "a symlink to a directory is not followed: replace it with a real directory";
             scan.problems.push(misplaced(text.into()));
         } else if let Err(error) = check_name("", &path, 63) {
-            let text = format!("a subfolder is a namespace, and {}", error.message);
+            let text = format!("a subdirectory is a namespace, and {}", error.message);
             scan.problems.push(misplaced(text));
         } else {
             match self.list(full) {
@@ -301,7 +301,7 @@ fn read_text(disk: &dyn Disk, path: &Path, most: u64) -> io::Result<String> {
     if text.is_empty() {
         // An empty file usually means a full disk, or an editor that is about to write.
         return Err(io::Error::other(
-            "it is empty; delete the file to remove what it held",
+            "it is empty; delete the file to remove its objects",
         ));
     }
     Ok(text)

@@ -120,7 +120,7 @@ fn a_folder_that_vanishes_withdraws_nothing_however_long_and_says_so() {
     let batch = settle.step(gone(), t.after(2.0)).unwrap();
     assert_eq!(
         batch.problems.unwrap()[0].to_string(),
-        "the manifests folder cannot be read: No such file or directory; everything stays as it is until that changes"
+        "the manifests directory cannot be read: No such file or directory; the current state is kept until this is resolved"
     );
     assert_eq!(settle.due(), None);
     assert_eq!(settle.step(gone(), t.after(100_000.0)), None);
@@ -267,7 +267,7 @@ fn a_problem_says_what_is_in_force_instead() {
             svc("a", 80),
             "kind: [".to_owned(),
             "nothing in it is used",
-            "what it held before",
+            "its previous content",
         ),
         (
             config("mode: ipvs"),
@@ -318,7 +318,7 @@ fn a_file_that_gets_another_name_by_mistake_keeps_its_objects_until_it_is_delete
         .collect();
     assert_eq!(
         said[0],
-        "a.ymal: this file cannot be read: its name does not end in .yaml, rename it; what it held before stays in force"
+        "a.ymal: this file cannot be read: its name does not end in .yaml, rename it; its previous content stays in force"
     );
     assert!(
         said[1].ends_with("its previous version stays in force"),
@@ -596,7 +596,7 @@ fn a_folder_that_is_missing_at_the_start_is_an_error() {
     assert_eq!(
         error,
         format!(
-            "the manifests folder {} cannot be read: No such file or directory (os error 2); create it or name another one",
+            "the manifests directory {} cannot be read: No such file or directory (os error 2); create it or name another one",
             nowhere.display()
         )
     );
@@ -606,7 +606,7 @@ fn a_folder_that_is_missing_at_the_start_is_an_error() {
     assert_eq!(
         error,
         format!(
-            "{} is not a folder: name the folder that holds the manifests",
+            "{} is not a directory: specify the directory that contains the manifests",
             file.display()
         )
     );
@@ -678,7 +678,7 @@ async fn a_folder_that_is_moved_away_withdraws_nothing_and_its_successor_is_foll
     known.until(&mut source, |k| k.has(&["default/a"])).await;
     fs::rename(folder.dir(), folder.tmp.path().join("away")).unwrap();
     known.until(&mut source, |k| !k.problems.is_empty()).await;
-    assert!(known.problems[0].contains("everything stays as it is until that changes"));
+    assert!(known.problems[0].contains("the current state is kept until this is resolved"));
     // Many times the settling time.
     let nothing = tokio::time::timeout(Duration::from_secs(2), source.next()).await;
     assert!(nothing.is_err() && known.has(&["default/a"]));
@@ -728,7 +728,7 @@ async fn a_file_that_cannot_be_read_keeps_what_it_said() {
     assert_eq!(
         known.problems,
         [
-            "a.yaml: this file cannot be read: it begins as UTF-16 but ends within a character, save it as UTF-8; what it held before stays in force"
+            "a.yaml: this file cannot be read: it begins as UTF-16 but ends within a character, save it as UTF-8; its previous content stays in force"
         ]
     );
     folder.write("b.yaml", &svc("b", 80));
@@ -791,15 +791,15 @@ fn the_size_and_number_of_files_are_bounded_and_loops_are_not_followed() {
     for expected in [
         "b.yaml: this file cannot be read: it has more than 1000 bytes, split it; nothing in it is used",
         "c.yaml: there are more than 2 files: this one and those after it are not read",
-        "loop: a link to a folder is not followed: make it a folder of its own",
-        "x/deeper: a folder within a subfolder is not read: move its files up, or validate it as a separate path",
+        "loop: a symlink to a directory is not followed: replace it with a real directory",
+        "x/deeper: a directory within a subdirectory is not read: move its files up, or validate it as a separate path",
     ] {
         assert!(problems.iter().any(|p| p == expected), "{problems:#?}");
     }
     assert!(
         problems
             .iter()
-            .any(|p| p.starts_with("Not_A_Namespace: a subfolder is a namespace, and "))
+            .any(|p| p.starts_with("Not_A_Namespace: a subdirectory is a namespace, and "))
     );
     assert!(
         problems

@@ -90,7 +90,7 @@ impl Watch {
     pub fn new(dir: &Path) -> Self {
         let stream = Inotify::init()
             .and_then(|inotify| inotify.into_event_stream(vec![0; EVENT_BUFFER_BYTES]))
-            .inspect_err(|error| tracing::warn!(%error, "inotify is not available, so the manifests folder is read every second"))
+            .inspect_err(|error| tracing::warn!(%error, "inotify is not available, so the manifests directory is read every second"))
             .ok();
         Self {
             name: dir.file_name().map(OsString::from),
@@ -144,7 +144,7 @@ impl Watch {
                     }
                 }
                 Some(Err(error)) => {
-                    tracing::warn!(%error, "inotify failed, so the manifests folder is read every second");
+                    tracing::warn!(%error, "inotify failed, so the manifests directory is read every second");
                     self.stream = None;
                     return;
                 }

@@ -42,7 +42,7 @@ impl Credentials {
     fn new(config: &Config) -> Result<Self, Unusable> {
         let user = &config.auth_info;
         if user.exec.is_some() || user.auth_provider.is_some() {
-            return Err("a probe runs no plugin".into());
+            return Err("probes do not run credential plugins".into());
         }
         let token = match &user.token_file {
             Some(file) => Some(std::fs::read_to_string(file).map_err(|e| format!("{file}: {e}"))?),

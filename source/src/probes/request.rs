@@ -45,10 +45,10 @@ pub enum Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(why) => write!(f, "takes no connection ({why})"),
-            Self::Unanswered(why) => write!(f, "gives no answer ({why})"),
-            Self::Status(code) => write!(f, "answers with the status {code}"),
-            Self::Local(why) => write!(f, "cannot be asked ({why})"),
+            Self::Unreachable(why) => write!(f, "does not accept connections ({why})"),
+            Self::Unanswered(why) => write!(f, "does not respond ({why})"),
+            Self::Status(code) => write!(f, "returns HTTP status {code}"),
+            Self::Local(why) => write!(f, "cannot be probed ({why})"),
         }
     }
 }
@@ -64,7 +64,7 @@ pub async fn ask(probe: &Probe) -> Result<(), Failure> {
 
 pub(super) async fn ask_over(tls: &TlsConnector, probe: &Probe) -> Result<(), Failure> {
     let deadline = Instant::now() + probe.timeout;
-    let late = || format!("not within {:?}", probe.timeout);
+    let late = || format!("timed out after {:?}", probe.timeout);
     let connect =
         async |port| match timeout_at(deadline, TcpStream::connect((probe.host.as_str(), port)))
             .await

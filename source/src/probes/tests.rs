@@ -171,7 +171,7 @@ fn slices_share_a_probe_and_its_failure_is_reported_until_it_ends() {
         (vec![false, true], 2, true)
     );
     assert!(
-        said(&out).contains("tcp://127.0.0.1:1 answers with the status 503"),
+        said(&out).contains("tcp://127.0.0.1:1 returns HTTP status 503"),
         "{out:?}"
     );
     assert_eq!(
@@ -365,7 +365,7 @@ async fn a_backend_that_hangs_delays_neither_the_start_nor_another_one() {
         "a backend without a result is better than none"
     );
     assert!(
-        said(&out).contains("takes no connection (connection refused)"),
+        said(&out).contains("does not accept connections (connection refused)"),
         "{out:?}"
     );
 }
@@ -387,5 +387,5 @@ async fn a_server_that_only_listens_passes_by_tcp_and_not_by_http() {
         ..http(port, "/", &[])
     })
     .await;
-    assert!(late.unwrap_err().to_string().contains("not within 1s"));
+    assert!(late.unwrap_err().to_string().contains("timed out after 1s"));
 }

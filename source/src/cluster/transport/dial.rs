@@ -196,7 +196,7 @@ async fn first<A, T, F: Future<Output = Result<T, BoxError>>>(
             ended = running.next() => match ended {
                 Some(Ok(opened)) => return Ok(opened),
                 Some(Err(error)) => failure = failure.or(Some(error)),
-                None => return Err(failure.unwrap_or_else(|| "the name has no address".into())),
+                None => return Err(failure.unwrap_or_else(|| "the host name resolves to no IP".into())),
             },
             () = sleep(HEAD_START), if waiting.len() > 0 => {}
         }
@@ -231,7 +231,7 @@ mod tests {
             (vec![REFUSES, ANSWERS], Ok(ANSWERS), 0),
             (vec![SLOW, REFUSES, SILENT], Ok(SLOW), 4),
             (vec![REFUSES, REFUSES], Err("refused"), 0),
-            (vec![], Err("the name has no address"), 0),
+            (vec![], Err("the host name resolves to no IP"), 0),
         ] {
             let addresses = ports.iter().map(|port| ([192, 0, 2, 1], *port).into());
             let began = Instant::now();

@@ -246,7 +246,7 @@ fn advertisement(
         return Err(FieldError::new(
             "spec.communities",
             format!(
-                "are too many: use at most {}",
+                "has too many entries: use at most {}",
                 BgpAdvertisement::MAX_COMMUNITIES
             ),
         ));

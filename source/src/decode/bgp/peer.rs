@@ -67,7 +67,7 @@ fn address(name: &str, text: &Option<String>) -> Result<Option<IpAddr>, FieldErr
 fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
     let asn = |name, given: Option<i64>| within(name, given.filter(|asn| *asn != 0), 1..=u32::MAX);
     let Some(mine) = asn("myASN", spec.my_asn)? else {
-        return wrong("myASN", "is missing: give the AS number of the nodes");
+        return wrong("myASN", "is missing: set the nodes' ASN");
     };
     let theirs = match (asn("peerASN", spec.peer_asn)?, set(&spec.dynamic_asn)) {
         (Some(asn), None) => PeerAsn::Is(asn),
@@ -76,9 +76,12 @@ fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
         (None, Some(other)) => {
             return Err(one_of("spec.dynamicASN", other, "internal or external"));
         }
-        (None, None) => return wrong("peerASN", "is missing: give the AS number of the router"),
+        (None, None) => return wrong("peerASN", "is missing: set the router's ASN"),
         (Some(_), Some(_)) => {
-            return wrong("dynamicASN", "is set beside peerASN: remove one of them");
+            return wrong(
+                "dynamicASN",
+                "cannot be combined with peerASN: remove one of them",
+            );
         }
     };
     let local = asn("localASN", spec.local_asn)?;
@@ -90,7 +93,7 @@ fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
         .into_iter()
         .find(|(_, is_set)| *is_set && theirs == PeerAsn::Is(mine))
     {
-        Some((name, _)) => wrong(name, "is for a router in another AS: remove it"),
+        Some((name, _)) => wrong(name, "applies only to eBGP peers: remove it"),
         None => Ok((local.unwrap_or(mine), theirs)),
     }
 }
@@ -147,7 +150,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
     let (my_asn, peer_asn) = numbers(&spec)?;
     let (hold_time, keepalive_time, connect_time) = timers(&spec)?;
     let router = match address("peerAddress", &spec.peer_address)? {
-        None => return wrong("peerAddress", "is missing: give the address of the router"),
+        None => return wrong("peerAddress", "is missing: set the router's IP"),
         Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
             return wrong(
                 "peerAddress",
@@ -155,10 +158,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
             );
         }
         Some(ip) if ip.is_unspecified() || ip.is_multicast() => {
-            return wrong(
-                "peerAddress",
-                "is no address of a host: give that of the router",
-            );
+            return wrong("peerAddress", "is not a host address: use the router's IP");
         }
         Some(ip) => ip,
     };
@@ -166,7 +166,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
     if source.is_some_and(|source| source.is_ipv4() != router.is_ipv4()) {
         return wrong(
             "sourceAddress",
-            "has another IP family than peerAddress: use the same",
+            "is not in the IP family of peerAddress: use the same family for both",
         );
     }
     let router_id = match address("routerID", &spec.router_id)? {
@@ -174,7 +174,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
         Some(_) => {
             return wrong(
                 "routerID",
-                "is not an IPv4 address of a host: write it like 192.0.2.1",
+                "is not an IPv4 host address: write it like 192.0.2.1",
             );
         }
         None => None,
@@ -200,7 +200,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
         Value::String(text) if !text.is_empty() && secret.is_some() => {
             return wrong(
                 "password",
-                "is set beside passwordSecret: remove one of them",
+                "cannot be combined with passwordSecret: remove one of them",
             );
         }
         Value::String(text) => text,

@@ -197,7 +197,7 @@ pub(super) fn advertisements(
             Some((_, least)) => Err(FieldError::new(
                 field,
                 format!(
-                    "would attract addresses outside of the pool: use an aggregation length of at least {least}"
+                    "would attract traffic for IPs outside the pool: use an aggregation length of at least {least}"
                 ),
             )),
             None => Ok(advertisement),

@@ -127,7 +127,7 @@ fn a_mistake_names_its_field_and_keeps_the_previous_version() {
         ),
         (
             "httpGet: {port: 1, httpHeaders: [{name: a, value: \"b\\r\\nc: d\"}]}",
-            ".httpGet.httpHeaders[0]: is no HTTP header",
+            ".httpGet.httpHeaders[0]: is not a valid HTTP header",
         ),
         (
             "{tcpSocket: {port: 1}, periodSeconds: -1}",

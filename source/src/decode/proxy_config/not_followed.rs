@@ -16,7 +16,7 @@ static WITHOUT_EFFECT: [(&str, &[&str], &str); 24] = [
     (
         "bindAddressHardFail",
         &[],
-        "is ignored: if a port is taken, the node goes on, says so in its status, and tries again",
+        "is ignored: if a port is in use, the agent keeps running, reports the conflict in its status, and retries",
     ),
     ("clientConnection.acceptContentTypes", &[], JSON),
     ("clientConnection.burst", &["10"], NO_LIMIT),
@@ -29,7 +29,7 @@ static WITHOUT_EFFECT: [(&str, &[&str], &str); 24] = [
     (
         "configSyncPeriod",
         &["15m"],
-        "is ignored: ferrolb follows every change at once, and reads nothing again from time to time",
+        "is ignored: ferrolb applies every change immediately and has no periodic resync",
     ),
     (
         "enableProfiling",
@@ -52,7 +52,7 @@ static WITHOUT_EFFECT: [(&str, &[&str], &str); 24] = [
     (
         "oomScoreAdj",
         &["-999"],
-        "is ignored, so the kernel may end ferrolb earlier when memory runs out: set OOMScoreAdjust in the systemd unit, or a priorityClassName for the pods",
+        "is ignored, so the kernel may kill ferrolb earlier when memory runs out: set OOMScoreAdjust in the systemd unit, or a priorityClassName for the pods",
     ),
     (
         "portRange",
@@ -78,12 +78,12 @@ static WITHOUT_EFFECT: [(&str, &[&str], &str); 24] = [
     ("winkernel", &[], LINUX),
 ];
 
-const JSON: &str = "is ignored: ferrolb speaks JSON with the API server";
-const MARKS: &str = "is ignored: ferrolb's marks are 0x00fe0000 to 0x00feffff with IPVS, so no other program may use these; its nftables datapath sets none";
+const JSON: &str = "is ignored: ferrolb always uses JSON with the API server";
+const MARKS: &str = "is ignored: ferrolb's marks are 0x00fe0000 to 0x00feffff with IPVS, so no other software may use these marks; its nftables datapath sets none";
 const LINUX: &str = "is ignored: ferrolb runs on Linux only";
 const AT_ONCE: &str = "is ignored: every change is programmed at once";
 const NO_LIMIT: &str = "is ignored: ferrolb does not limit its requests to the API server";
-const AUDIT: &str = "is ignored: to say how often the kernel is compared with what it should hold, start ferrolb with --audit";
+const AUDIT: &str = "is ignored: to set how often the kernel state is compared with the desired state, start ferrolb with --audit";
 
 /// A warning for each setting that ferrolb ignores, unless the value is kube-proxy's default or matches ferrolb's behaviour.
 pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldError> {
@@ -110,7 +110,7 @@ pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldErr
             raw.mode.as_deref() != Some("ipvs")
                 && iptables.is_some_and(|i| i.localhost_node_ports == Some(true)),
             "iptables.localhostNodePorts",
-            "true is ignored: node ports do not answer at 127.0.0.1, so connect to an address of the node",
+            "true is ignored: node ports do not answer at 127.0.0.1, so connect to a node IP",
         ),
         (
             raw.mode.as_deref() != Some("nftables") && raw.nftables.masquerade_all,
@@ -123,7 +123,7 @@ pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldErr
                 .flatten()
                 .any(|text| text == "localhost"),
             "nodePortAddresses",
-            "localhost is ignored: node ports do not answer at 127.0.0.1, so connect to an address of the node",
+            "localhost is ignored: node ports do not answer at 127.0.0.1, so connect to a node IP",
         ),
         (
             ipvs.is_some_and(|i| i.strict_arp == Some(false)),

@@ -81,7 +81,7 @@ fn one(
     let Some(number) = raw.port else {
         return Err(FieldError::new(
             field("port"),
-            "is missing: say which port clients use",
+            "is missing: set the port that clients use",
         ));
     };
     let port = port(format_args!("spec.ports[{index}].port"), number)?;
@@ -89,7 +89,7 @@ fn one(
         return Err(FieldError::new(
             field("name"),
             format!(
-                "{} is there twice: give each port its own name",
+                "{} is listed twice: give each port its own name",
                 quoted(&name)
             ),
         ));
@@ -97,7 +97,7 @@ fn one(
     if !taken.numbers.insert((protocol, port)) {
         return Err(FieldError::new(
             field("port"),
-            format!("{port}/{protocol} is there twice: remove one"),
+            format!("{port}/{protocol} is listed twice: remove one"),
         ));
     }
     Ok(ServicePort {

@@ -163,7 +163,7 @@ fn what_tools_leave_in_a_file_is_named_with_its_line() {
         (format!("kubectl apply -f - <<EOF\n{a}"), 1, "shell command"),
         (format!("\u{1b}[0m{a}"), 1, "colour codes"),
         ("null,\n{}".to_owned(), 1, "without a comma"),
-        (format!("{a}\0\0"), 9, "zero bytes"),
+        (format!("{a}\0\0"), 9, "NUL bytes"),
         (a.replace("  name", "\tname"), 4, "use spaces"),
     ] {
         let said = problems(&text);

@@ -35,7 +35,7 @@ fn a_field_that_a_kind_does_not_have_is_reported_with_its_line_and_the_nearest()
     good(
         &format!("{pool}spec:\n  addresses: [192.0.2.0/28]\n  colour: red\n"),
         &[
-            "a.yaml:6: IPAddressPool metallb-system/p: spec.colour: there is no such field (those that exist are addresses, autoAssign, avoidBuggyIPs, serviceAllocation), so it is ignored",
+            "a.yaml:6: IPAddressPool metallb-system/p: spec.colour: there is no such field (valid fields are addresses, autoAssign, avoidBuggyIPs, serviceAllocation), so it is ignored",
         ],
     );
     good(
@@ -115,7 +115,7 @@ fn an_unknown_field_that_resembles_none_is_reported_with_those_that_exist() {
     );
     assert_eq!(
         problems[1],
-        "a.yaml:5: IPAddressPool m/p: spec.cidr: there is no such field (those that exist are addresses, autoAssign, avoidBuggyIPs, serviceAllocation), so it is ignored"
+        "a.yaml:5: IPAddressPool m/p: spec.cidr: there is no such field (valid fields are addresses, autoAssign, avoidBuggyIPs, serviceAllocation), so it is ignored"
     );
 }
 
@@ -202,7 +202,7 @@ fn an_annotation_that_means_nothing_is_reported() {
         ),
         (
             "metallb.io/bgp",
-            "those that exist are metallb.io/address-pool, metallb.io/allow-shared-ip, metallb.io/loadBalancerIPs, metallb.io/ip-allocated-from-pool",
+            "valid annotations are metallb.io/address-pool, metallb.io/allow-shared-ip, metallb.io/loadBalancerIPs, metallb.io/ip-allocated-from-pool",
         ),
     ] {
         let expected = format!(
@@ -299,7 +299,7 @@ fn one_bad_address_does_not_cost_a_service_the_rest() {
         &[
             "a.yaml:5: Service default/web: spec.externalIPs[0]: \"192.0.2.5O\" is not an IP address",
             "a.yaml:5: Service default/web: spec.externalIPs[2]: 127.0.0.1 is a loopback address: use one that clients can route to",
-            "a.yaml:6: Service default/web: spec.loadBalancerSourceRanges[1]: \"office\" is not a CIDR like 192.0.2.0/24; a family that has no other range lets nobody in until it is corrected",
+            "a.yaml:6: Service default/web: spec.loadBalancerSourceRanges[1]: \"office\" is not a CIDR like 192.0.2.0/24; a family that has no other range rejects all clients until this range is corrected",
         ],
     ) else {
         panic!("a Service");
@@ -363,7 +363,7 @@ fn an_annotation_of_ferrolb_that_a_kind_does_not_have_or_that_cannot_be_read_is_
         (
             "v1\nkind: Node",
             "dran: 'true'",
-            "dran]: this kind has no such annotation (those that exist are ferrolb.io/drain, ferrolb.io/rebalance), so it is ignored",
+            "dran]: this kind has no such annotation (valid annotations are ferrolb.io/drain, ferrolb.io/rebalance), so it is ignored",
         ),
         (
             "v1\nkind: Node",
@@ -378,12 +378,12 @@ fn an_annotation_of_ferrolb_that_a_kind_does_not_have_or_that_cannot_be_read_is_
         (
             "v1\nkind: Namespace",
             "quota: '5'",
-            "quota]: this kind has no such annotation (it has none of ferrolb's), so it is ignored",
+            "quota]: this kind has no such annotation (it supports no ferrolb annotations), so it is ignored",
         ),
         (
             "metallb.io/v1beta1\nkind: L2Advertisement",
             "drain: 'true'",
-            "drain]: this kind has no such annotation (it has none of ferrolb's), so it is ignored",
+            "drain]: this kind has no such annotation (it supports no ferrolb annotations), so it is ignored",
         ),
     ] {
         let text = format!(
@@ -415,7 +415,7 @@ fn a_list_whose_objects_are_not_found_may_hold_any_object_and_is_reported() {
         ),
         (
             "kind: ServiceList\nobjects: []\n",
-            "a.yaml:3: ServiceList: objects: there is no such field (those that exist are apiVersion, kind, metadata, items)",
+            "a.yaml:3: ServiceList: objects: there is no such field (valid fields are apiVersion, kind, metadata, items)",
         ),
         (
             "kind: List\n",
@@ -452,8 +452,9 @@ fn a_service_whose_source_ranges_are_all_bad_lets_nobody_in() {
     assert_eq!(service.source_ranges, nobody);
     let problems = said(&read);
     assert!(
-        problems[0]
-            .ends_with("; a family that has no other range lets nobody in until it is corrected"),
+        problems[0].ends_with(
+            "; a family that has no other range rejects all clients until this range is corrected"
+        ),
         "{problems:?}"
     );
 }
@@ -750,7 +751,7 @@ fn an_annotation_that_cannot_have_an_effect_is_reported() {
         ))
     };
     assert_eq!(both("prod"), Vec::<String>::new());
-    assert!(both("lan")[0].contains("because metallb.io/address-pool is there too"));
+    assert!(both("lan")[0].contains("because metallb.io/address-pool is also set"));
 }
 
 #[test]
@@ -970,7 +971,7 @@ fn a_pool_keeps_addresses_for_services_and_each_bad_entry_is_named() {
     let place = "a.yaml:7: IPAddressPool m/p: metadata.annotations[ferrolb.io/reserve]:";
     let wrong = [
         "\"192.0.2.9\" cannot be used: write an address and a Service, as in 192.0.2.10=shop/web",
-        "\"192.0.2.90=shop/api\" cannot be used: the pool does not have 192.0.2.90",
+        "\"192.0.2.90=shop/api\" cannot be used: the pool does not contain 192.0.2.90",
         "\"192.0.2.11=shop/web\" cannot be used: 192.0.2.10 is reserved for shop/web already",
     ];
     let wrong = wrong.map(|text| format!("{place} {text}"));
@@ -983,7 +984,7 @@ fn a_pool_keeps_addresses_for_services_and_each_bad_entry_is_named() {
     let services = ["dns", "web"].map(|name| ferrolb_api::ObjectKey::new("shop", name));
     let ip = std::net::IpAddr::from([192, 0, 2, 10]);
     assert_eq!(read.reserved, services.map(|service| (ip, service)));
-    let unknown = "a.yaml:7: IPAddressPool m/p: metadata.annotations[ferrolb.io/reserved]: this kind has no such annotation (those that exist are ferrolb.io/reserve, ferrolb.io/quota, ferrolb.io/reuse-delay, ferrolb.io/share-across-namespaces, ferrolb.io/forwarding), so it is ignored";
+    let unknown = "a.yaml:7: IPAddressPool m/p: metadata.annotations[ferrolb.io/reserved]: this kind has no such annotation (valid annotations are ferrolb.io/reserve, ferrolb.io/quota, ferrolb.io/reuse-delay, ferrolb.io/share-across-namespaces, ferrolb.io/forwarding), so it is ignored";
     good(&pool("ferrolb.io/reserved: x"), &[unknown]);
 }
 
@@ -1042,7 +1043,7 @@ fn whether_namespaces_share_is_true_or_false_and_a_slip_opens_nothing() {
             "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata:\n  name: p\n  namespace: m\n  annotations: {{ferrolb.io/share-across-namespaces: {text}}}\nspec: {{addresses: [192.0.2.0/28]}}\n"
         )
     };
-    let mistake = "a.yaml:6: IPAddressPool m/p: metadata.annotations[ferrolb.io/share-across-namespaces]: \"no\" is neither true nor false, so Services of different namespaces share no address";
+    let mistake = "a.yaml:6: IPAddressPool m/p: metadata.annotations[ferrolb.io/share-across-namespaces]: \"no\" is neither true nor false, so Services in different namespaces cannot share an IP";
     for (text, expected, fenced) in [
         ("'true'", &[][..], false),
         ("'false'", &[], true),
