@@ -31,12 +31,12 @@ impl From<FileError> for io::Error {
 
 /// Opens a regular file with the options in `how`, without following a symlink.
 pub fn open(path: &Path, how: &mut OpenOptions) -> Result<File, FileError> {
-    regular(path, how, OFlag::O_NOFOLLOW)
+    open_regular(path, how, OFlag::O_NOFOLLOW)
 }
 
 /// Opens a regular file at a path given by an administrator. Follows symlinks, because mounted Secrets use them.
 pub fn open_named(path: &Path) -> Result<File, FileError> {
-    regular(path, OpenOptions::new().read(true), OFlag::empty())
+    open_regular(path, OpenOptions::new().read(true), OFlag::empty())
 }
 
 /// Reads a text file at a path given by an administrator, following symlinks. Fails if the file exceeds `most` bytes.
@@ -49,7 +49,7 @@ pub fn read_named(path: &Path, most: u64) -> Result<String, FileError> {
     }
 }
 
-fn regular(path: &Path, how: &mut OpenOptions, more: OFlag) -> Result<File, FileError> {
+fn open_regular(path: &Path, how: &mut OpenOptions, more: OFlag) -> Result<File, FileError> {
     let irregular = || FileError::Strange("it is not a regular file".to_owned());
     let flags = OFlag::O_NONBLOCK | OFlag::O_CLOEXEC | more;
     let opened = how.custom_flags(flags.bits()).open(path);

@@ -110,10 +110,13 @@ impl Reader {
     /// The ARP and NDP entries that were resolved and have not failed since.
     pub async fn neighbours(&mut self) -> io::Result<Vec<Neighbour>> {
         let (mut all, request) = (Vec::new(), [0; decode::NEIGHBOUR_HEADER_BYTES]);
-        let dump = self.dump(plain(libc::RTM_GETNEIGH, request), |payload| {
-            all.extend(decode::neighbour(payload)?);
-            Ok(())
-        });
+        let dump = self.dump(
+            header_only_request(libc::RTM_GETNEIGH, request),
+            |payload| {
+                all.extend(decode::neighbour(payload)?);
+                Ok(())
+            },
+        );
         dump.await?;
         Ok(all)
     }
@@ -132,7 +135,7 @@ impl Reader {
                 let mut request = [0; ADDRESS_HEADER_BYTES];
                 request[0] = family;
                 request[4..].copy_from_slice(&index.to_ne_bytes());
-                let dump = self.dump(plain(libc::RTM_GETADDR, request), |payload| {
+                let dump = self.dump(header_only_request(libc::RTM_GETADDR, request), |payload| {
                     let found = decode::address(payload)?.filter(|(on, _)| Some(*on) != skipped);
                     into.extend(found.map(|(on, address)| LinkChange::Address(on, address)));
                     Ok(())
@@ -147,15 +150,18 @@ impl Reader {
         for family in FAMILIES {
             let mut request = [0; ROUTE_HEADER_BYTES];
             (request[0], request[7]) = (family, libc::RTN_UNICAST);
-            let dump = self.dump(plain(libc::RTM_GETROUTE, request), |payload| {
-                let gateways = decode::gateways(payload)?;
-                into.extend(gateways.into_iter().map(LinkChange::Gateway));
-                Ok(())
-            });
+            let dump = self.dump(
+                header_only_request(libc::RTM_GETROUTE, request),
+                |payload| {
+                    let gateways = decode::gateways(payload)?;
+                    into.extend(gateways.into_iter().map(LinkChange::Gateway));
+                    Ok(())
+                },
+            );
             unless_absent(dump.await)?;
         }
         let request = [0; decode::NEXTHOP_HEADER_BYTES];
-        let dump = self.dump(plain(RTM_GETNEXTHOP, request), |payload| {
+        let dump = self.dump(header_only_request(RTM_GETNEXTHOP, request), |payload| {
             into.extend(decode::nexthop(payload)?.map(LinkChange::Gateway));
             Ok(())
         });
@@ -189,7 +195,7 @@ fn link_request() -> RawMessage<LINK_HEADER_BYTES> {
 }
 
 /// Builds a netlink request without attributes.
-fn plain<const N: usize>(kind: u16, header: [u8; N]) -> RawMessage<N> {
+fn header_only_request<const N: usize>(kind: u16, header: [u8; N]) -> RawMessage<N> {
     RawMessage(kind, header, Block::default())
 }
 

@@ -37,7 +37,7 @@ pub struct Synth {
     own: BTreeMap<ObjectKey, ObjectKey>,
     /// The number of user-defined EndpointSlices per Service.
     owned: BTreeMap<ObjectKey, usize>,
-    made: BTreeMap<ObjectKey, Vec<Arc<EndpointSlice>>>,
+    generated: BTreeMap<ObjectKey, Vec<Arc<EndpointSlice>>>,
     /// Each Service's endpoint count before truncation: selected pods times ports.
     sizes: BTreeMap<ObjectKey, usize>,
     /// The endpoint limit per Service, or `None` while the total is within `MAX_ENDPOINTS`.
@@ -62,31 +62,33 @@ impl Synth {
             let selecting = services.filter(|s| pods.iter().any(|pod| selects(s, pod)));
             dirty.extend(selecting.map(|s| s.key.clone()));
         }
-        self.divide(&mut dirty, &mut batch);
+        self.update_endpoint_limit(&mut dirty, &mut batch);
         let mut upserts = Vec::new();
         for service in dirty {
-            let made = self
+            let generated = self
                 .services
                 .get(&service)
                 .filter(|_| !self.owned.contains_key(&service))
                 .map(|s| slices(s, self.endpoints(s), &self.zones))
                 .unwrap_or_default();
-            let made: Vec<_> = made.into_iter().map(Arc::new).collect();
-            let before = self.made.remove(&service).unwrap_or_default();
-            for slice in &made {
+            let generated: Vec<_> = generated.into_iter().map(Arc::new).collect();
+            let before = self.generated.remove(&service).unwrap_or_default();
+            for slice in &generated {
                 if !before.contains(slice) {
                     upserts.push(Change::Upsert(Object::EndpointSlice(Arc::clone(slice))));
                 }
             }
             for slice in before {
-                if !made.iter().any(|m| m.key == slice.key) && !self.own.contains_key(&slice.key) {
+                if !generated.iter().any(|m| m.key == slice.key)
+                    && !self.own.contains_key(&slice.key)
+                {
                     batch
                         .changes
                         .push(Change::Remove(Kind::EndpointSlice, slice.key.clone()));
                 }
             }
-            if !made.is_empty() {
-                self.made.insert(service, made);
+            if !generated.is_empty() {
+                self.generated.insert(service, generated);
             }
         }
         if !upserts.is_empty() {
@@ -97,11 +99,11 @@ impl Synth {
     }
 
     /// Recomputes the endpoint limit per Service. If the limit changes, marks the affected Services as dirty.
-    fn divide(&mut self, dirty: &mut BTreeSet<ObjectKey>, batch: &mut Batch) {
+    fn update_endpoint_limit(&mut self, dirty: &mut BTreeSet<ObjectKey>, batch: &mut Batch) {
         for key in &*dirty {
             let service = self.services.get(key);
             let service = service.filter(|_| !self.owned.contains_key(key));
-            match service.map_or(0, |s| pods_of(&self.pods, s).count() * each(s)) {
+            match service.map_or(0, |s| pods_of(&self.pods, s).count() * endpoints_per_pod(s)) {
                 0 => self.sizes.remove(key),
                 size => self.sizes.insert(key.clone(), size),
             };
@@ -132,7 +134,7 @@ impl Synth {
         let usable = |pod: &&Pod| pod.ready && !pod.terminating;
         let ready = pods_of(&self.pods, service).filter(usable);
         let others = pods_of(&self.pods, service).filter(|pod| !usable(pod));
-        let most = (limit / each(service)).max(1);
+        let most = (limit / endpoints_per_pod(service)).max(1);
         let mut pods: Vec<&Pod> = ready.chain(others).take(most).collect();
         pods.sort_unstable_by_key(|pod| &pod.key);
         pods
@@ -206,7 +208,7 @@ impl Synth {
 }
 
 /// The number of endpoints that each pod counts towards `MAX_ENDPOINTS`: one per Service port.
-fn each(service: &Service) -> usize {
+fn endpoints_per_pod(service: &Service) -> usize {
     service.ports.len().max(1)
 }
 

@@ -173,7 +173,7 @@ pub(crate) fn embedded(text: &str) -> &str {
 /// The parser's message as one bounded line, without the position (which is reported separately) and without hints about its
 /// settings.
 fn plain(error: &Error) -> String {
-    match breach(error) {
+    match exceeded_limit(error) {
         Some(
             BudgetBreach::RecordedAnchorEvents { .. } | BudgetBreach::RecordedAnchorBytes { .. },
         ) => {
@@ -195,7 +195,7 @@ fn plain(error: &Error) -> String {
         }
         _ => {}
     }
-    match inner(error) {
+    match root_error(error) {
         Error::AliasReplayLimitExceeded { .. } => return TOO_MANY_ALIASES.to_owned(),
         Error::MultipleDocuments { .. } => {
             return "a second document begins here, and only the first can be used: remove the line --- and what follows".to_owned();
@@ -214,16 +214,16 @@ fn plain(error: &Error) -> String {
 const TOO_MANY_ALIASES: &str = "its aliases repeat too much: write the values out";
 
 /// Unwraps alias errors to get the underlying error.
-fn inner(error: &Error) -> &Error {
+fn root_error(error: &Error) -> &Error {
     match error {
-        Error::AliasError { error, .. } => inner(error),
+        Error::AliasError { error, .. } => root_error(error),
         other => other,
     }
 }
 
 /// The parser limit that was exceeded, if that caused the error.
-fn breach(error: &Error) -> Option<&BudgetBreach> {
-    match inner(error) {
+fn exceeded_limit(error: &Error) -> Option<&BudgetBreach> {
+    match root_error(error) {
         Error::Budget { breach, .. } => Some(breach),
         _ => None,
     }

@@ -30,7 +30,7 @@ pub struct BgpObjects {
     pools: Pools,
 }
 
-fn absent(what: &str, name: &str, known: &[&str]) -> String {
+fn not_found_message(what: &str, name: &str, known: &[&str]) -> String {
     match nearest(name, known) {
         Some(near) => format!("there is no {what} {}: did you mean {near}?", quoted(name)),
         None => format!(
@@ -132,7 +132,7 @@ impl BgpObjects {
         match self.named(Kind::BfdProfile, name) {
             Some(BgpObject::Profile(_, profile)) => Ok(Some(*profile)),
             _ => {
-                let text = absent("BFDProfile", name, &self.names(Kind::BfdProfile));
+                let text = not_found_message("BFDProfile", name, &self.names(Kind::BfdProfile));
                 Err(invalid(Kind::BgpPeer, &peer.key, "spec.bfdProfile", text))
             }
         }
@@ -224,7 +224,10 @@ impl BgpObjects {
                 )),
                 None => {
                     let known = Vec::from_iter(self.aliases().map(|(name, _)| name.as_str()));
-                    Err(invalid(&field, absent("community", text, &known)))
+                    Err(invalid(
+                        &field,
+                        not_found_message("community", text, &known),
+                    ))
                 }
             }
         };
@@ -273,9 +276,12 @@ impl BgpObjects {
                     .filter(|(_, name)| !known.contains(&name.as_str()))
                 {
                     problems.push(
-                        invalid(format!("spec.{field}[{i}]"), absent(what, name, known))
-                            .so(Consequence::Partial)
-                            .into(),
+                        invalid(
+                            format!("spec.{field}[{i}]"),
+                            not_found_message(what, name, known),
+                        )
+                        .so(Consequence::Partial)
+                        .into(),
                     );
                 }
             }

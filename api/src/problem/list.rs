@@ -14,7 +14,7 @@ pub fn is_tenants(kind: Option<Kind>) -> bool {
 }
 
 /// The final entry of a problem list that was truncated at [`MAX_PROBLEMS`].
-fn more() -> Problem {
+fn truncation_notice() -> Problem {
     let (what, most) = (Excess::Problems, MAX_PROBLEMS);
     Problem::new(Subject::Input, Cause::TooMany { what, most })
 }
@@ -24,7 +24,7 @@ fn more() -> Problem {
 pub fn limited(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.sort_unstable();
     problems.dedup();
-    let (all, more) = (problems.len(), more());
+    let (all, more) = (problems.len(), truncation_notice());
     problems.retain(|problem| *problem != more);
     if problems.len() > MAX_PROBLEMS || problems.len() < all {
         problems.sort_by_key(|problem| is_tenants(problem.subject.kind()));
@@ -107,7 +107,7 @@ pub fn lines<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<String>
     let mut lines: Vec<String> = lines.take(MAX_PROBLEMS + 1).collect();
     if lines.len() > MAX_PROBLEMS {
         lines.truncate(MAX_PROBLEMS);
-        lines.push(more().to_string());
+        lines.push(truncation_notice().to_string());
     }
     lines
 }

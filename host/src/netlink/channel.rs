@@ -236,7 +236,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
                 missing == 0
             });
             let answers = answers.into_iter().map_while(|answer| answer);
-            let is_known = |answer: &Outcome| tried == 0 || tells_all(answer);
+            let is_known = |answer: &Outcome| tried == 0 || reveals_state(answer);
             let known: Vec<Outcome> = answers.take_while(is_known).collect();
             let after = todo.get(known.len()..).unwrap_or_default();
             outcomes.extend(known);
@@ -296,7 +296,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
 
 /// Whether the reply to a retried request reveals the kernel's state: the request succeeded, or failed because the
 /// object already exists or does not exist.
-fn tells_all(answer: &Outcome) -> bool {
+fn reveals_state(answer: &Outcome) -> bool {
     let Outcome::Refused(error) = answer else {
         return true;
     };

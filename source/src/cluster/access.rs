@@ -106,21 +106,21 @@ impl Access {
     }
 
     async fn config(&self) -> Result<Config, AccessError> {
-        let mut config = self.found().await?;
+        let mut config = self.discover_config().await?;
         if let Some(master) = &self.master {
             config.cluster_url = url("--master", master)?;
         }
         Ok(config)
     }
 
-    async fn found(&self) -> Result<Config, AccessError> {
+    async fn discover_config(&self) -> Result<Config, AccessError> {
         if let Some(path) = &self.kubeconfig {
             return self.named(path, self.context.as_deref()).await;
         }
         if self.usual {
             let place = std::env::var_os("KUBECONFIG").filter(|place| !place.is_empty());
             let place = PathBuf::from(place.unwrap_or_else(|| "~/.kube/config".into()));
-            return chosen(Kubeconfig::read(), &place, self.context.as_deref()).await;
+            return context_config(Kubeconfig::read(), &place, self.context.as_deref()).await;
         }
         if let Some(path) = &self.proxy_kubeconfig {
             return self.named(path, None).await;
@@ -137,7 +137,7 @@ impl Access {
     }
 
     async fn named(&self, path: &Path, context: Option<&str>) -> Result<Config, AccessError> {
-        chosen(Kubeconfig::read_from(path), path, context).await
+        context_config(Kubeconfig::read_from(path), path, context).await
     }
 }
 
@@ -149,7 +149,7 @@ fn url(flag: &str, text: &str) -> Result<Uri, AccessError> {
 }
 
 /// Builds the client configuration for a kubeconfig context. `place` is the kubeconfig's path, for error messages.
-pub(crate) async fn chosen(
+pub(crate) async fn context_config(
     read: Result<Kubeconfig, KubeconfigError>,
     place: &Path,
     context: Option<&str>,
@@ -211,13 +211,13 @@ pub fn refusal(error: &kube::Error, right: &str) -> Refusal {
 /// that the CRD is missing.
 pub fn refusal_of_custom(error: &kube::Error, right: &str, kind: &str) -> Refusal {
     match error {
-        kube::Error::Api(status) => refused_of_custom(status, right, kind),
+        kube::Error::Api(status) => custom_resource_refusal(status, right, kind),
         error => refusal(error, right),
     }
 }
 
 /// Like `refused`, but any 404 means a missing CRD: for an API group without CRDs, the API server returns a plain-text 404.
-pub(super) fn refused_of_custom(status: &Status, right: &str, kind: &str) -> Refusal {
+pub(super) fn custom_resource_refusal(status: &Status, right: &str, kind: &str) -> Refusal {
     match status.code {
         404 => Refusal::UnknownKind {
             kind: kind.to_owned(),
@@ -245,7 +245,7 @@ pub(super) fn refused(status: &Status, right: &str) -> Refusal {
             _ => Refusal::NotKubernetes,
         };
     }
-    let said = said(status);
+    let said = status_message(status);
     match code {
         401 => Refusal::Credentials,
         403 => Refusal::Forbidden {
@@ -255,7 +255,7 @@ pub(super) fn refused(status: &Status, right: &str) -> Refusal {
         404 => Refusal::NotFound { said },
         409 if status.is_already_exists() => Refusal::AlreadyExists,
         409 => Refusal::Conflict { said },
-        422 if names_another(status) => Refusal::Conflict { said },
+        422 if is_uid_mismatch(status) => Refusal::Conflict { said },
         410 => Refusal::Expired,
         429 | 500.. => Refusal::Busy { said },
         _ => Refusal::Rejected { said },
@@ -263,13 +263,13 @@ pub(super) fn refused(status: &Status, right: &str) -> Refusal {
 }
 
 /// Whether the API server rejected the request's `metadata.uid`, as it does for a recreated object.
-fn names_another(status: &Status) -> bool {
+fn is_uid_mismatch(status: &Status) -> bool {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     causes.into_iter().any(|cause| cause.field == UID)
 }
 
 /// The message of an error response, on one line.
-fn said(status: &Status) -> String {
+fn status_message(status: &Status) -> String {
     match (status.message.as_str(), status.reason.as_str()) {
         ("", reason) => format!("HTTP {} {}", status.code, line(reason)),
         (message, _) => line(message),

@@ -11,7 +11,7 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Resolves a URL like `https://api.example:6443` to all its current socket addresses. If DNS fails, logs a warning and returns none.
 pub async fn addresses(url: &str) -> Vec<SocketAddr> {
-    let Some(place) = place(url) else {
+    let Some(place) = host_and_port(url) else {
         return Vec::new();
     };
     let why = match tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host(&place)).await {
@@ -27,7 +27,7 @@ pub async fn addresses(url: &str) -> Vec<SocketAddr> {
 }
 
 /// The `host:port` part of a URL.
-fn place(url: &str) -> Option<String> {
+fn host_and_port(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let port = url.port_or_known_default().unwrap_or(443);
     Some(format!("{}:{port}", url.host()?))
@@ -50,7 +50,7 @@ mod tests {
             ("https:///", None),
             ("192.0.2.1:6443", None),
         ] {
-            assert_eq!(place(url).as_deref(), expected, "{url}");
+            assert_eq!(host_and_port(url).as_deref(), expected, "{url}");
         }
     }
 

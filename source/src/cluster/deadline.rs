@@ -168,10 +168,10 @@ where
         Box::pin(async move {
             let answer = tokio::time::timeout_at(deadline.end.min(now + silence), answer).await;
             let status = answer.as_ref().ok().and_then(|a| a.as_ref().ok());
-            requests.made(&method, status.map(Response::status));
+            requests.record(&method, status.map(Response::status));
             match answer {
                 Ok(answer) => {
-                    let deadline = deadline.begun(Instant::now());
+                    let deadline = deadline.on_response_start(Instant::now());
                     Ok(answer
                         .map_err(Into::into)?
                         .map(|body| Answer::new(body, deadline)))
@@ -206,7 +206,7 @@ impl<B> Answer<B> {
 impl Deadline {
     /// Restarts a watch's deadline when the response begins. The server times a watch from that point, which can be
     /// late just after its startup.
-    fn begun(self, now: Instant) -> Self {
+    fn on_response_start(self, now: Instant) -> Self {
         match self.late {
             Late::Endless(whole) => Self {
                 end: now + whole,

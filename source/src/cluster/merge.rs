@@ -99,7 +99,7 @@ impl Merge {
     }
 
     /// Applies an event from the watch at index `number`.
-    pub(super) fn hear(&mut self, number: usize, news: WatchEvent) {
+    pub(super) fn apply_event(&mut self, number: usize, news: WatchEvent) {
         // A starting API server forbids everything until it has loaded the RBAC roles, so an error counts only after the Services are
         // listed.
         let has_services = |w: &Watch| w.kind == Kind::Service && w.ready;
@@ -268,7 +268,7 @@ impl Watch {
         let subject = Subject::object_of(self.kind, key.clone());
         let problem = |error: FieldError, consequence| error.problem(subject.clone(), consequence);
         let beside = |error: FieldError, main| {
-            let consequence = error.beside(main);
+            let consequence = error.secondary_consequence(main);
             problem(error, consequence)
         };
         let problems: Vec<Problem> = match decoded {

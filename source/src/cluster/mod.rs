@@ -55,7 +55,7 @@ pub struct Right {
 /// The minimal RBAC permissions for the watches that `settings` selects.
 pub fn rights(settings: &Settings) -> Vec<Right> {
     let resources = watch::resources(settings);
-    resources.iter().map(watch::Resource::right).collect()
+    resources.iter().map(watch::Resource::permission).collect()
 }
 
 /// The capacity of the event queue from the watches to `Merge`. The watches block when it is full.
@@ -71,9 +71,9 @@ pub struct ClusterSource {
     merge: Merge,
     /// Applies Pod weights to endpoints. `None` unless Pods are watched.
     weights: Option<Weights>,
-    news: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
+    events: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
     began: bool,
-    told: Option<Vec<String>>,
+    logged_waits: Option<Vec<String>>,
     /// When to next log why the initial sync is incomplete. An absolute time, so that repeated watch errors cannot postpone the message.
     log_wait_at: Instant,
     /// The watch tasks, which are aborted when the source is dropped.
@@ -91,26 +91,26 @@ impl ClusterSource {
     /// Like `new`, for an agent, which in a large cluster follows the controller's Node digest instead of watching all [`nodes`]. The first
     /// batch does not wait for MetalLB objects that the API server refuses to list, because ClusterIPs do not depend on them.
     pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
-        let (tell, news) = mpsc::channel(QUEUE_CAPACITY);
+        let (sender, events) = mpsc::channel(QUEUE_CAPACITY);
         let mut watches = JoinSet::new();
         let resources = watch::resources(settings);
         let merge = Merge::new(resources.iter().map(watch::Resource::kind));
         let group = list_watch::WatchGroup::default();
         for (number, resource) in resources.into_iter().enumerate() {
-            let (client, group, tell) = (client.clone(), group.clone(), tell.clone());
+            let (client, group, sender) = (client.clone(), group.clone(), sender.clone());
             match agent.filter(|_| resource.kind() == Kind::Node) {
                 Some(agent) => {
-                    watches.spawn(nodes::follow(client, group, agent.clone(), number, tell))
+                    watches.spawn(nodes::follow(client, group, agent.clone(), number, sender))
                 }
-                None => watches.spawn(watch::follow(client, group, resource, number, tell)),
+                None => watches.spawn(watch::follow(client, group, resource, number, sender)),
             };
         }
         Self {
             merge,
             weights: settings.pod_weights.is_some().then(Weights::default),
-            news,
+            events,
             began: false,
-            told: None,
+            logged_waits: None,
             log_wait_at: Instant::now() + WAIT_LOG_INTERVAL,
             _watches: watches,
         }
@@ -128,19 +128,19 @@ impl ClusterSource {
         self.merge.is_refused()
     }
 
-    fn hear(&mut self, number: usize, news: Vec<WatchEvent>) {
-        for news in news {
-            self.merge.hear(number, news);
+    fn apply_events(&mut self, number: usize, events: Vec<WatchEvent>) {
+        for event in events {
+            self.merge.apply_event(number, event);
         }
     }
 
     fn log_wait(&mut self) {
         let waits = self.merge.waits_for();
-        if self.told.as_ref() != Some(&waits) {
+        if self.logged_waits.as_ref() != Some(&waits) {
             for what in &waits {
                 warn!("still waiting for the API server: {what}");
             }
-            self.told = Some(waits);
+            self.logged_waits = Some(waits);
         }
     }
 }
@@ -148,13 +148,13 @@ impl ClusterSource {
 impl Source for ClusterSource {
     async fn next(&mut self) -> Option<Batch> {
         loop {
-            let news = if self.began {
-                Ok(self.news.recv().await)
+            let events = if self.began {
+                Ok(self.events.recv().await)
             } else {
-                tokio::time::timeout_at(self.log_wait_at, self.news.recv()).await
+                tokio::time::timeout_at(self.log_wait_at, self.events.recv()).await
             };
-            match news {
-                Ok(Some((number, news))) => self.hear(number, news),
+            match events {
+                Ok(Some((number, events))) => self.apply_events(number, events),
                 Ok(None) => return None,
                 Err(_) => {
                     self.log_wait();
@@ -162,8 +162,8 @@ impl Source for ClusterSource {
                 }
             }
             for _ in 0..MAX_MESSAGES_PER_BATCH {
-                match self.news.try_recv() {
-                    Ok((number, news)) => self.hear(number, news),
+                match self.events.try_recv() {
+                    Ok((number, events)) => self.apply_events(number, events),
                     Err(_) => break,
                 }
             }

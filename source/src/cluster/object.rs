@@ -68,7 +68,7 @@ impl Decoder {
             // A resourceVersion is numeric (KEP-5504).
             Arc::make_mut(service).version = version.parse().ok();
         }
-        Box::new(weights::sift(decoded))
+        Box::new(weights::discard_default_pod(decoded))
     }
 }
 

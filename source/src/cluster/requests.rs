@@ -20,7 +20,7 @@ struct Labels {
 #[derive(Debug, Clone, Default)]
 pub struct Requests {
     host: String,
-    made: Family<Labels, Counter>,
+    counts: Family<Labels, Counter>,
 }
 
 impl Requests {
@@ -28,19 +28,19 @@ impl Requests {
     pub(super) fn to(host: String) -> Self {
         Self {
             host,
-            made: Family::default(),
+            counts: Family::default(),
         }
     }
 
     /// Counts one request, with its HTTP status if there was an answer.
-    pub(super) fn made(&self, method: &http::Method, status: Option<http::StatusCode>) {
+    pub(super) fn record(&self, method: &http::Method, status: Option<http::StatusCode>) {
         let code = status.map(|s| s.as_str().to_owned());
         let labels = Labels {
             code: code.unwrap_or_else(|| NO_ANSWER.to_owned()),
             method: method.to_string(),
             host: self.host.clone(),
         };
-        self.made.get_or_create(&labels).inc();
+        self.counts.get_or_create(&labels).inc();
     }
 
     /// Registers the `rest_client_requests` metric.
@@ -48,7 +48,7 @@ impl Requests {
         registry.register(
             "rest_client_requests",
             "Requests to the API server, by HTTP status, method and host",
-            self.made.clone(),
+            self.counts.clone(),
         );
     }
 }

@@ -65,11 +65,11 @@ fn applied(name: &str, port: i64) -> WatchEvent {
 
 /// A list of Services, all with port 80.
 fn list(merge: &mut Merge, names: &[&str]) {
-    merge.hear(SERVICES, WatchEvent::ListBegins);
+    merge.apply_event(SERVICES, WatchEvent::ListBegins);
     for name in names {
-        merge.hear(SERVICES, listed(name, 80));
+        merge.apply_event(SERVICES, listed(name, 80));
     }
-    merge.hear(SERVICES, WatchEvent::ListEnds);
+    merge.apply_event(SERVICES, WatchEvent::ListEnds);
 }
 
 fn names(batch: &Batch) -> Vec<String> {
@@ -84,7 +84,7 @@ fn names(batch: &Batch) -> Vec<String> {
 fn begun() -> Merge {
     let mut merge = merge();
     list(&mut merge, &["a", "b"]);
-    merge.hear(NODES, WatchEvent::ListEnds);
+    merge.apply_event(NODES, WatchEvent::ListEnds);
     assert_eq!(names(&merge.take().unwrap()), ["+a", "+b"]);
     merge
 }
@@ -93,17 +93,17 @@ fn begun() -> Merge {
 fn nothing_is_delivered_before_every_watch_has_its_first_list() {
     let mut merge = merge();
     list(&mut merge, &["a"]);
-    merge.hear(SERVICES, applied("b", 80));
+    merge.apply_event(SERVICES, applied("b", 80));
     assert_eq!(merge.take(), None);
     assert_eq!(
         merge.waits_for(),
         ["Node: the API server has not sent the complete list yet"]
     );
-    merge.hear(NODES, failed("refused"));
+    merge.apply_event(NODES, failed("refused"));
     assert_eq!(merge.take(), None);
     assert_eq!(merge.waits_for(), ["Node: refused"]);
-    merge.hear(NODES, WatchEvent::ListBegins);
-    merge.hear(NODES, WatchEvent::ListEnds);
+    merge.apply_event(NODES, WatchEvent::ListBegins);
+    merge.apply_event(NODES, WatchEvent::ListEnds);
     assert_eq!(names(&merge.take().unwrap()), ["+a", "+b"]);
     assert_eq!(merge.take(), None);
 }
@@ -111,8 +111,8 @@ fn nothing_is_delivered_before_every_watch_has_its_first_list() {
 #[test]
 fn a_missing_right_is_reported_from_what_passes_by_itself_until_it_is_given() {
     let mut merge = merge();
-    merge.hear(SERVICES, forbidden());
-    merge.hear(NODES, failed("overloaded"));
+    merge.apply_event(SERVICES, forbidden());
+    merge.apply_event(NODES, failed("overloaded"));
     assert_eq!(
         merge.refusals(),
         [
@@ -120,9 +120,9 @@ fn a_missing_right_is_reported_from_what_passes_by_itself_until_it_is_given() {
         ]
     );
     assert!(!merge.is_refused());
-    merge.hear(NODES, forbidden());
+    merge.apply_event(NODES, forbidden());
     assert!(merge.is_refused());
-    merge.hear(NODES, failed("overloaded"));
+    merge.apply_event(NODES, failed("overloaded"));
     list(&mut merge, &[]);
     assert_eq!(merge.refusals(), Vec::<String>::new());
 }
@@ -132,7 +132,7 @@ fn the_first_batch_is_given_even_if_there_is_nothing() {
     let mut merge = merge();
     list(&mut merge, &[]);
     list(&mut merge, &[]);
-    merge.hear(NODES, WatchEvent::ListEnds);
+    merge.apply_event(NODES, WatchEvent::ListEnds);
     assert_eq!(merge.take(), Some(Batch::default()));
     assert_eq!(merge.take(), None);
 }
@@ -140,19 +140,19 @@ fn the_first_batch_is_given_even_if_there_is_nothing() {
 #[test]
 fn a_new_list_counts_when_it_is_complete_and_only_its_difference() {
     let mut merge = begun();
-    merge.hear(SERVICES, WatchEvent::ListBegins);
-    merge.hear(SERVICES, listed("b", 80));
-    merge.hear(SERVICES, listed("c", 80));
+    merge.apply_event(SERVICES, WatchEvent::ListBegins);
+    merge.apply_event(SERVICES, listed("b", 80));
+    merge.apply_event(SERVICES, listed("c", 80));
     assert_eq!(merge.take(), None);
-    merge.hear(SERVICES, WatchEvent::ListEnds);
+    merge.apply_event(SERVICES, WatchEvent::ListEnds);
     assert_eq!(names(&merge.take().unwrap()), ["+c", "-a"]);
 }
 
 #[test]
 fn a_list_that_breaks_off_removes_nothing() {
     let mut merge = begun();
-    merge.hear(SERVICES, WatchEvent::ListBegins);
-    merge.hear(SERVICES, failed("refused"));
+    merge.apply_event(SERVICES, WatchEvent::ListBegins);
+    merge.apply_event(SERVICES, failed("refused"));
     let batch = merge.take().unwrap();
     assert!(batch.changes.is_empty());
     assert_eq!(
@@ -167,8 +167,8 @@ fn a_list_that_breaks_off_removes_nothing() {
 #[test]
 fn a_kind_that_vanishes_from_the_server_removes_nothing() {
     let mut merge = begun();
-    merge.hear(SERVICES, WatchEvent::ListBegins);
-    merge.hear(SERVICES, WatchEvent::Unknown(Refusal::NotKubernetes));
+    merge.apply_event(SERVICES, WatchEvent::ListBegins);
+    merge.apply_event(SERVICES, WatchEvent::Unknown(Refusal::NotKubernetes));
     assert!(merge.take().unwrap().changes.is_empty());
 }
 
@@ -193,7 +193,7 @@ fn a_plain_not_found_means_missing_definitions_for_metallbs_kinds_and_a_wrong_se
 fn a_kind_that_the_server_does_not_know_is_no_barrier() {
     let mut merge = merge();
     list(&mut merge, &["a"]);
-    merge.hear(NODES, WatchEvent::Unknown(Refusal::NotKubernetes));
+    merge.apply_event(NODES, WatchEvent::Unknown(Refusal::NotKubernetes));
     let batch = merge.take().unwrap();
     assert_eq!(names(&batch), ["+a"]);
     assert_eq!(batch.problems.unwrap().len(), 1);
@@ -202,11 +202,11 @@ fn a_kind_that_the_server_does_not_know_is_no_barrier() {
 #[test]
 fn a_fault_ends_when_the_watch_works_again() {
     let mut merge = begun();
-    merge.hear(SERVICES, failed("refused"));
-    merge.hear(SERVICES, failed("refused"));
+    merge.apply_event(SERVICES, failed("refused"));
+    merge.apply_event(SERVICES, failed("refused"));
     assert_eq!(merge.take().unwrap().problems.unwrap().len(), 1);
     assert_eq!(merge.take(), None);
-    merge.hear(SERVICES, WatchEvent::Recovered);
+    merge.apply_event(SERVICES, WatchEvent::Recovered);
     assert_eq!(merge.take().unwrap().problems, Some(vec![]));
 }
 
@@ -217,7 +217,7 @@ fn a_server_that_is_away_is_reported_once_whatever_the_attempts_end_with() {
         Some(problems.iter().map(ToString::to_string).collect::<Vec<_>>())
     };
     let mut merge = begun();
-    merge.hear(SERVICES, away("reset by peer"));
+    merge.apply_event(SERVICES, away("reset by peer"));
     assert_eq!(
         told(&mut merge).unwrap(),
         [
@@ -225,10 +225,10 @@ fn a_server_that_is_away_is_reported_once_whatever_the_attempts_end_with() {
         ]
     );
     for attempt in ["refused", "reset by peer", "timed out"] {
-        merge.hear(SERVICES, away(attempt));
+        merge.apply_event(SERVICES, away(attempt));
         assert_eq!(told(&mut merge), None, "{attempt}");
     }
-    merge.hear(SERVICES, failed("not allowed"));
+    merge.apply_event(SERVICES, failed("not allowed"));
     assert_eq!(
         told(&mut merge).unwrap(),
         ["Service: not allowed; the current state is kept until this is resolved"]
@@ -238,12 +238,12 @@ fn a_server_that_is_away_is_reported_once_whatever_the_attempts_end_with() {
 #[test]
 fn an_unchanged_object_is_not_delivered_and_of_several_changes_the_last_one_counts() {
     let mut merge = begun();
-    merge.hear(SERVICES, applied("a", 80));
+    merge.apply_event(SERVICES, applied("a", 80));
     assert_eq!(merge.take(), None);
-    merge.hear(SERVICES, applied("a", 81));
-    merge.hear(SERVICES, WatchEvent::Deleted(key("a")));
-    merge.hear(SERVICES, applied("a", 82));
-    merge.hear(SERVICES, WatchEvent::Deleted(key("b")));
+    merge.apply_event(SERVICES, applied("a", 81));
+    merge.apply_event(SERVICES, WatchEvent::Deleted(key("a")));
+    merge.apply_event(SERVICES, applied("a", 82));
+    merge.apply_event(SERVICES, WatchEvent::Deleted(key("b")));
     let batch = merge.take().unwrap();
     assert_eq!(names(&batch), ["+a", "-b"]);
     let Change::Upsert(Object::Service(a)) = &batch.changes[0] else {
@@ -255,19 +255,19 @@ fn an_unchanged_object_is_not_delivered_and_of_several_changes_the_last_one_coun
 #[test]
 fn a_broken_object_keeps_its_last_good_state_and_leaves_a_problem() {
     let mut merge = begun();
-    merge.hear(SERVICES, applied("a", 99_999));
+    merge.apply_event(SERVICES, applied("a", 99_999));
     let batch = merge.take().unwrap();
     assert!(batch.changes.is_empty());
     let problem = &batch.problems.unwrap()[0];
     assert!(problem.is_about(Kind::Service, &key("a")));
     assert_eq!(problem.field, "spec.ports[0].port");
-    merge.hear(SERVICES, applied("a", 99_998));
+    merge.apply_event(SERVICES, applied("a", 99_998));
     assert!(
         merge.take().unwrap().problems.unwrap()[0]
             .message()
             .contains("99998")
     );
-    merge.hear(SERVICES, applied("a", 80));
+    merge.apply_event(SERVICES, applied("a", 80));
     assert_eq!(merge.take().unwrap().problems, Some(vec![]));
 }
 
@@ -278,7 +278,7 @@ fn a_misspelt_annotation_in_a_cluster_is_reported_with_the_name_that_is_meant() 
     value["spec"]["type"] = json!("LoadBalancer");
     value["metadata"]["annotations"] = json!({"metallb.io/adress-pool": "lan"});
     let decoded = Box::new(decode::object(&value, "default"));
-    merge.hear(SERVICES, WatchEvent::Applied(key("a"), decoded));
+    merge.apply_event(SERVICES, WatchEvent::Applied(key("a"), decoded));
     let problems = merge.take().unwrap().problems.unwrap();
     assert_eq!(problems.len(), 1, "{problems:?}");
     let said = problems[0].to_string();
@@ -292,9 +292,9 @@ fn a_misspelt_annotation_in_a_cluster_is_reported_with_the_name_that_is_meant() 
 fn any_number_of_broken_services_makes_a_short_list_that_hides_no_other_kind() {
     let mut merge = begun();
     for n in 0..2 * MAX_PROBLEMS {
-        merge.hear(SERVICES, applied(&format!("web-{n}"), 99_999));
+        merge.apply_event(SERVICES, applied(&format!("web-{n}"), 99_999));
     }
-    merge.hear(NODES, failed("refused"));
+    merge.apply_event(NODES, failed("refused"));
     let problems = merge.take().unwrap().problems.unwrap();
     assert_eq!(problems.len(), MAX_PROBLEMS + 1);
     assert!(
@@ -341,7 +341,7 @@ fn pods_that_the_server_refuses_are_reported_and_keep_no_service_waiting() {
         let mut merge = Merge::new([Kind::Service, Kind::Pod]);
         list(&mut merge, &["a"]);
         assert_eq!(merge.take(), None);
-        merge.hear(1, refusal);
+        merge.apply_event(1, refusal);
         let batch = merge.take().unwrap();
         assert_eq!(names(&batch), ["+a"]);
         assert_eq!(batch.problems.unwrap().len(), 1);
@@ -435,9 +435,9 @@ async fn an_agent_starts_without_a_refused_kind_of_metallb_and_a_controller_wait
 #[test]
 fn an_agent_waits_for_pools_that_were_forbidden_only_while_the_api_server_started() {
     let mut merge = Merge::new([Kind::Service, Kind::IpAddressPool]);
-    merge.hear(1, forbidden());
+    merge.apply_event(1, forbidden());
     list(&mut merge, &["a"]);
     assert_eq!(merge.take(), None);
-    merge.hear(1, forbidden());
+    merge.apply_event(1, forbidden());
     assert_eq!(merge.take().unwrap().problems.unwrap().len(), 1);
 }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Right;
-use super::access::{self, refused, refused_of_custom, unanswered};
+use super::access::{self, custom_resource_refusal, refused, unanswered};
 use super::list_watch::WatchGroup;
 use super::merge::WatchEvent;
 use super::object::{Decoder, Watched};
@@ -147,26 +147,26 @@ const RECOVERY_PERIOD: Duration = Duration::from_secs(25);
 /// The maximum number of listed objects per channel message. Each message may wake another thread.
 const MAX_OBJECTS_PER_MESSAGE: usize = 256;
 
-/// Watches `resource` and sends its events to `tell`, tagged with `number`, until the receiver is dropped.
+/// Watches `resource` and sends its events to `sender`, tagged with `number`, until the receiver is dropped.
 pub(super) async fn follow(
     client: Client,
     group: WatchGroup,
     resource: Resource,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
+    sender: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let decoder = resource.decoder.clone();
     decoder
-        .scope(pass_on(client, group, resource, number, tell))
+        .scope(forward_events(client, group, resource, number, sender))
         .await;
 }
 
-async fn pass_on(
+async fn forward_events(
     client: Client,
     group: WatchGroup,
     resource: Resource,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
+    sender: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let api = resource.api(client);
     let events = group
@@ -183,7 +183,7 @@ async fn pass_on(
         };
         let Ok(event) = tokio::time::timeout(quiet, events.next()).await else {
             failing = false;
-            if tell
+            if sender
                 .send((number, vec![WatchEvent::Recovered]))
                 .await
                 .is_err()
@@ -199,7 +199,7 @@ async fn pass_on(
                 if !matches!(event, Event::Init) {
                     unknown = None;
                 }
-                let news = news(event);
+                let news = to_watch_event(event);
                 super::endpoints::learn(&news);
                 news
             }
@@ -231,7 +231,7 @@ async fn pass_on(
         };
         collected.push(news);
         if !can_wait
-            && tell
+            && sender
                 .send((number, std::mem::take(&mut collected)))
                 .await
                 .is_err()
@@ -310,7 +310,7 @@ impl Resource {
         })
     }
 
-    pub(super) fn right(&self) -> Right {
+    pub(super) fn permission(&self) -> Right {
         Right {
             group: self.resource.group.clone(),
             resource: self.resource.plural.clone(),
@@ -320,7 +320,7 @@ impl Resource {
     }
 }
 
-fn news(event: Event<Watched>) -> WatchEvent {
+fn to_watch_event(event: Event<Watched>) -> WatchEvent {
     match event {
         Event::Init => WatchEvent::ListBegins,
         Event::InitApply(object) => {
@@ -351,13 +351,13 @@ pub(super) fn refusal(error: &WatchError, resource: &Resource) -> Refusal {
             let place = resource.namespace.as_ref();
             let place = place.map(|n| format!(" in namespace {n}"));
             let place = place.unwrap_or_default();
-            let right = format!("list and watch {of_group}{place}");
+            let permission = format!("list and watch {of_group}{place}");
             match resource.kind {
                 _ if resource.resource.group == "metallb.io" => {
-                    refused_of_custom(status, &right, &of_group)
+                    custom_resource_refusal(status, &permission, &of_group)
                 }
-                Kind::ServiceCidr => refused(status, &right).of_kind(&of_group),
-                _ => match refused(status, &right) {
+                Kind::ServiceCidr => refused(status, &permission).of_kind(&of_group),
+                _ => match refused(status, &permission) {
                     Refusal::NotFound { .. } => Refusal::NotFound {
                         said: format!(
                             "the server does not know {of_group}, which every cluster has: check the API server address and any proxy in front of it"

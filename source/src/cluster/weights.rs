@@ -18,7 +18,7 @@ use crate::decode::Decoded;
 mod tests;
 
 /// Discards a Pod that has no weight, the default grace period and no errors, so that most Pods use no memory.
-pub(super) fn sift(decoded: Decoded) -> Decoded {
+pub(super) fn discard_default_pod(decoded: Decoded) -> Decoded {
     let is_plain =
         |object: &Object| matches!(object, Object::Pod(pod) if pod.weight.or(pod.grace).is_none());
     match decoded {

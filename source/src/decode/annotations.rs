@@ -102,7 +102,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, load_balancer_ip: Option<&s
         Ok(forwarding) => request.annotations.forwarding = forwarding,
         Err(error) => request.notes.push(error),
     }
-    request.notes.extend(twice(map));
+    request.notes.extend(overridden_warnings(map));
     request.notes.extend(unknown(map));
     request.notes.extend(unknown_own(map, &OWN_NAMES));
     let keys = map.keys().filter(|key| foreign::is_for_load_balancer(key));
@@ -147,7 +147,7 @@ pub(super) fn weight(
 }
 
 /// The trimmed value of annotation `key`. An empty value is treated as absent.
-pub(super) fn filled<'m>(map: &'m BTreeMap<String, String>, key: &str) -> Option<&'m str> {
+pub(super) fn non_empty_value<'m>(map: &'m BTreeMap<String, String>, key: &str) -> Option<&'m str> {
     map.get(key)
         .map(|text| text.trim())
         .filter(|text| !text.is_empty())
@@ -161,14 +161,14 @@ pub(super) fn prefixed<'m>(
     name: &str,
 ) -> Option<&'m str> {
     let mut keys = map.keys();
-    filled(
+    non_empty_value(
         map,
         keys.find(|key| key.strip_prefix(prefix) == Some(name))?,
     )
 }
 
 /// Parses a boolean ferrolb annotation that defaults to `usual`. `so` states the effect of an invalid value in the error message.
-pub(super) fn truth(
+pub(super) fn parse_bool(
     map: &BTreeMap<String, String>,
     name: &str,
     usual: bool,
@@ -237,7 +237,7 @@ fn unknown(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> +
 }
 
 /// Warnings for `metallb.universe.tf/` annotations that a different `metallb.io/` value overrides.
-fn twice(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '_ {
+fn overridden_warnings(map: &BTreeMap<String, String>) -> impl Iterator<Item = FieldError> + '_ {
     let [first, second] = PREFIXES;
     let requests = NAMES.into_iter().filter(|name| *name != ALLOCATED_FROM);
     let other = move |name: &&str| {
@@ -317,7 +317,7 @@ pub(super) fn without_effect<'m>(
 pub(super) fn source_ranges(map: &BTreeMap<String, String>) -> Option<FieldError> {
     const OLD: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
     let text = "it has no effect, so every client may connect: move the ranges to spec.loadBalancerSourceRanges";
-    filled(map, OLD).map(|_| FieldError::new(format!("metadata.annotations[{OLD}]"), text))
+    non_empty_value(map, OLD).map(|_| FieldError::new(format!("metadata.annotations[{OLD}]"), text))
 }
 
 /// The field path and value of annotation `name` under either MetalLB prefix. An empty value is treated as absent.

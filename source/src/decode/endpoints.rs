@@ -124,7 +124,7 @@ fn slice(raw: SliceJson, key: ObjectKey) -> Result<Option<Parts<EndpointSlice>>,
     notes.extend(about_weight);
     notes.extend(
         annotations::prefixed(&annotations, OWN_PREFIX, READINESS_PROBE)
-            .map(|_| probes::only_in_a_folder()),
+            .map(|_| probes::standalone_only_warning()),
     );
     let mut wrong = None;
     let triggered = annotations

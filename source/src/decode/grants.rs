@@ -11,7 +11,7 @@ use ferrolb_api::crd::AddressRange;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::{Family, ObjectKey, address};
 
-use super::annotations::{filled, truth, unknown_own};
+use super::annotations::{non_empty_value, parse_bool, unknown_own};
 use super::errors::Errors;
 use super::json::check_name;
 use super::{FieldError, duration};
@@ -50,7 +50,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) ->
     ));
     // Fail closed: an invalid value disables cross-namespace sharing.
     let so = "so Services in different namespaces cannot share an IP";
-    let shared = truth(map, SHARE_ACROSS_NAMESPACES, true, so);
+    let shared = parse_bool(map, SHARE_ACROSS_NAMESPACES, true, so);
     grants.fenced = !grants.notes.or(shared, false);
     grants.reuse_delay = grants.errors.or_default(reuse_delay(map));
     let (reserved, quota) = (&mut grants.reserved, &mut grants.quota);
@@ -72,7 +72,7 @@ pub(super) fn decode(map: &BTreeMap<String, String>, ranges: &[AddressRange]) ->
 
 fn reuse_delay(map: &BTreeMap<String, String>) -> Result<Duration, FieldError> {
     let own = format!("{OWN_PREFIX}{REUSE_DELAY}");
-    let Some(text) = filled(map, &own) else {
+    let Some(text) = non_empty_value(map, &own) else {
         return Ok(Duration::ZERO);
     };
     let field = format!("metadata.annotations[{own}]");
@@ -93,7 +93,7 @@ fn entries(
     mut read: impl FnMut(&str) -> Result<(), String>,
 ) {
     let own = format!("{OWN_PREFIX}{name}");
-    let entries = filled(map, &own)
+    let entries = non_empty_value(map, &own)
         .into_iter()
         .flat_map(|text| text.split(','));
     let entries = entries.map(str::trim).filter(|entry| !entry.is_empty());

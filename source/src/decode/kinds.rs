@@ -96,7 +96,7 @@ fn named(name: &str) -> Option<(Kind, &'static str, &'static str)> {
 }
 
 /// The kind that an object has, or is meant to have if its kind, group or version is wrong.
-pub(super) fn likely(name: &str, api_version: &str) -> Option<Kind> {
+pub(super) fn intended_kind(name: &str, api_version: &str) -> Option<Kind> {
     match kind(name, api_version) {
         Ok(kind) => kind,
         Err(_) => named(nearest(name, &names())?).map(|(kind, ..)| kind),

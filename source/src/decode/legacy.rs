@@ -102,7 +102,11 @@ fn is_pools(name: &str) -> bool {
 }
 
 /// A warning for a ConfigMap that holds a MetalLB or kube-proxy configuration under a name or key that ferrolb does not read.
-pub(super) fn elsewhere(value: &Value, key: &ObjectKey, namespace: &str) -> Option<FieldError> {
+pub(super) fn misplaced_config_warning(
+    value: &Value,
+    key: &ObjectKey,
+    namespace: &str,
+) -> Option<FieldError> {
     let data = value.get("data")?.as_object()?;
     data.iter().find_map(|(field, text)| {
         let mut fields = text.as_str()?.lines().flat_map(fields);
@@ -132,9 +136,9 @@ pub(crate) fn parse(
     let config: Config = if value.is_null() {
         Config::default()
     } else {
-        typed(&value).map_err(inner)?
+        typed(&value).map_err(prefix_field)?
     };
-    let unknown = unknown::first(&value, &FIELDS).map(inner);
+    let unknown = unknown::first(&value, &FIELDS).map(prefix_field);
     if config.address_pools.is_none()
         && let Some(error) = unknown
     {
@@ -151,9 +155,11 @@ pub(crate) fn parse(
     let (peering, of_peers) = bgp::peering(&config, key.namespace());
     let is_peering_broken = of_peers.any();
     notes.extend(of_peers.into_iter().map(|error| {
-        inner(error.so("so the peers keep their previous version, or only the others are used"))
+        prefix_field(
+            error.so("so the peers keep their previous version, or only the others are used"),
+        )
     }));
-    notes.extend(bgp::echo_notes(&config).map(inner));
+    notes.extend(bgp::echo_notes(&config).map(prefix_field));
     let aliases = config.bgp_communities.unwrap_or_default();
     for (i, raw) in config
         .address_pools
@@ -178,13 +184,13 @@ pub(crate) fn parse(
                 }
                 let so = "so this pool keeps its previous version, or has only the other ranges if it has none";
                 let errors = errors.into_iter().map(|error| error.so(so));
-                notes.extend(errors.chain(overlaps).map(inner));
+                notes.extend(errors.chain(overlaps).map(prefix_field));
             }
             Err(error) => {
                 if !twice {
                     broken.push(name);
                 }
-                notes.push(inner(error));
+                notes.push(prefix_field(error));
             }
         }
     }
@@ -211,7 +217,7 @@ fn fields_of_pool(index: usize, value: &Value) -> Result<Pool, FieldError> {
     })
 }
 
-fn inner(error: FieldError) -> FieldError {
+fn prefix_field(error: FieldError) -> FieldError {
     let field = if error.field.is_empty() {
         FIELD.to_owned()
     } else {

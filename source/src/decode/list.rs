@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::json::typed;
-use super::kinds::likely;
+use super::kinds::intended_kind;
 use super::{FieldError, text, unknown};
 
 const FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "items"];
@@ -48,7 +48,7 @@ pub(super) fn error(value: &Value, kind: &str, api_version: &str) -> Option<Fiel
     let of = kind.strip_suffix("List")?;
     let is_read = match of {
         "" => api_version == "v1",
-        of => likely(of, api_version).is_some(),
+        of => intended_kind(of, api_version).is_some(),
     };
     if !is_read {
         return None;

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::yaml;
 
-use kinds::{ignored_note, kind, likely};
+use kinds::{ignored_note, intended_kind, kind};
 pub use list::items;
 use unknown::Unknown;
 #[doc(hidden)]
@@ -91,7 +91,7 @@ impl FieldError {
 
     /// The effect to report for a secondary field error: `main` (the effect of the object's first error) if the field has a fallback value,
     /// and otherwise `Partial`.
-    pub(crate) fn beside(&self, main: Consequence) -> Consequence {
+    pub(crate) fn secondary_consequence(&self, main: Consequence) -> Consequence {
         match self.until {
             "" => Consequence::Partial,
             _ => main,
@@ -137,7 +137,7 @@ type Parts<T> = (T, Option<FieldError>, Vec<FieldError>);
 pub fn subject(value: &Value, default_namespace: &str) -> Subject {
     let kind_name = text(value, "/kind");
     let api_version = text(value, "/apiVersion").unwrap_or_default();
-    if let Some(kind) = kind_name.and_then(|name| likely(name, api_version)) {
+    if let Some(kind) = kind_name.and_then(|name| intended_kind(name, api_version)) {
         if kind == Kind::ProxyConfig {
             return Subject::Kind { kind };
         }
@@ -182,7 +182,7 @@ pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &s
         && let Some(at) = error.mistyped.clone()
     {
         let tree = mended.get_or_insert_with(|| value.clone());
-        let Some((meant, again)) = meaning(tree, &at, decode) else {
+        let Some((meant, again)) = coerce_value(tree, &at, decode) else {
             break;
         };
         let text = format!("{}; until then it counts as {meant}", error.message);
@@ -207,7 +207,7 @@ pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &s
 }
 
 /// Coerces the mistyped value at JSON pointer `at` in place. Returns the new value and the object decoded with it.
-fn meaning(
+fn coerce_value(
     tree: &mut Value,
     at: &str,
     decode: impl Fn(&Value) -> Decoded,
@@ -266,7 +266,7 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
             };
         }
         Err(error) => {
-            let identity = likely(kind_name, api_version)
+            let identity = intended_kind(kind_name, api_version)
                 .and_then(|kind| Some((kind, key(value, kind, default_namespace).ok()?)));
             return Decoded::Broken(identity, error, Vec::new());
         }
@@ -299,7 +299,11 @@ fn read(value: &Value, default_namespace: &str, metallb_namespace: &str) -> Deco
         Kind::LegacyConfig => match legacy::decode(value, key.clone(), metallb_namespace) {
             Ok(Some((config, notes))) => Ok((Object::LegacyConfig(config.into()), None, notes)),
             Ok(None) => {
-                return Decoded::Ignored(legacy::elsewhere(value, &key, metallb_namespace));
+                return Decoded::Ignored(legacy::misplaced_config_warning(
+                    value,
+                    &key,
+                    metallb_namespace,
+                ));
             }
             Err(error) => Err(error),
         },

@@ -9,7 +9,7 @@ use ferrolb_api::view::Node;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::annotations::{filled, truth, unknown_own};
+use super::annotations::{non_empty_value, parse_bool, unknown_own};
 use super::errors::Errors;
 use super::json::{Condition, ObjectJson, condition, ip, net, typed};
 use super::{FieldError, Parts, misspelt, timestamp};
@@ -56,7 +56,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
     let mut metadata = raw.metadata.unwrap_or_default();
     let annotations = metadata.annotations();
     notes.extend(unknown_own(&annotations, &[DRAIN, REBALANCE]));
-    let drained = truth(&annotations, DRAIN, false, "so it does not drain the node");
+    let drained = parse_bool(&annotations, DRAIN, false, "so it does not drain the node");
     let drained = notes.or(drained, false);
     let labels = metadata.labels();
     let keys = labels.iter().map(|(key, _)| key);
@@ -119,7 +119,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<Parts<Node>, Field
 
 fn rebalance_until(annotations: &BTreeMap<String, String>) -> Result<Option<i64>, FieldError> {
     let own = format!("{OWN_PREFIX}{REBALANCE}");
-    let Some(text) = filled(annotations, &own) else {
+    let Some(text) = non_empty_value(annotations, &own) else {
         return Ok(None);
     };
     timestamp::seconds(text).map(Some).ok_or_else(|| {

@@ -265,6 +265,6 @@ fn preferred_nodes(index: usize, raw: Preferred) -> Result<PreferredNodes, Field
     let wrong = || format!("{} is not a weight: use 1 to 100", raw.weight);
     Ok(PreferredNodes {
         weight: weight.ok_or_else(|| FieldError::new(field("weight"), wrong()))?,
-        preference: selector::one(&field("preference"), raw.preference)?,
+        preference: selector::decode_selector(&field("preference"), raw.preference)?,
     })
 }

@@ -69,14 +69,14 @@ impl Findings {
         let mut notes = Vec::new();
         let probe = value.and_then(|value| read(value, named, &mut notes));
         self.notes
-            .extend(notes.into_iter().map(|note| within(field, note)));
+            .extend(notes.into_iter().map(|note| prefix_field(field, note)));
         let until = "the probe is not run, and the backend counts as ready";
         self.invalid
-            .ok(probe.map_err(|error| within(field, error).until_then(until)))?
+            .ok(probe.map_err(|error| prefix_field(field, error).until_then(until)))?
     }
 }
 
-fn within(field: &str, error: FieldError) -> FieldError {
+fn prefix_field(field: &str, error: FieldError) -> FieldError {
     FieldError::new(
         format!("{field}.{}", error.field).trim_end_matches('.'),
         error.message,
@@ -85,7 +85,7 @@ fn within(field: &str, error: FieldError) -> FieldError {
 
 /// The warning that the probe annotation is ignored in a cluster. For a manifest directory, [`add`] removes the warning
 /// and decodes the probe.
-pub(super) fn only_in_a_folder() -> FieldError {
+pub(super) fn standalone_only_warning() -> FieldError {
     let text = "ferrolb runs probes only for a manifests directory, so it is ignored";
     FieldError::new(
         format!("metadata.annotations[{OWN_PREFIX}{READINESS_PROBE}]"),
@@ -103,8 +103,8 @@ pub(crate) fn add(decoded: Decoded, value: &Value) -> Decoded {
     let mut found = Findings::default();
     match &mut *object {
         Object::Pod(pod) => of_pod(Arc::make_mut(pod), &value["spec"], &mut found),
-        Object::EndpointSlice(slice) if notes.contains(&only_in_a_folder()) => {
-            notes.retain(|note| *note != only_in_a_folder());
+        Object::EndpointSlice(slice) if notes.contains(&standalone_only_warning()) => {
+            notes.retain(|note| *note != standalone_only_warning());
             let text = &value["metadata"]["annotations"][format!("{OWN_PREFIX}{READINESS_PROBE}")];
             of_slice(
                 Arc::make_mut(slice),
@@ -144,7 +144,7 @@ fn of_pod(pod: &mut Pod, spec: &Value, found: &mut Findings) {
             pod.probes.extend(
                 probe
                     .zip(pod.ips.first())
-                    .map(|(probe, ip)| aimed(&probe, *ip)),
+                    .map(|(probe, ip)| with_default_host(&probe, *ip)),
             );
         }
     }
@@ -165,15 +165,15 @@ fn of_slice(slice: &mut EndpointSlice, text: &str, found: &mut Findings) {
     let value = value
         .as_ref()
         .map_err(|error| FieldError::in_text("", error));
-    if let Some(probe) = found.take(&only_in_a_folder().field, value, named) {
+    if let Some(probe) = found.take(&standalone_only_warning().field, value, named) {
         let ready = slice.endpoints.iter().filter(|endpoint| endpoint.ready);
         slice.probes = ready
-            .map(|e| (e.address, aimed(&probe, e.address)))
+            .map(|e| (e.address, with_default_host(&probe, e.address)))
             .collect();
     }
 }
 
-fn aimed(probe: &Probe, endpoint: IpAddr) -> Arc<Probe> {
+fn with_default_host(probe: &Probe, endpoint: IpAddr) -> Arc<Probe> {
     let mut probe = probe.clone();
     if probe.host.is_empty() {
         probe.host = endpoint.to_smolstr();
@@ -214,14 +214,15 @@ fn read(
     let is_http = name == "httpGet";
     let fields = ["port", "host", "path", "scheme", "httpHeaders"];
     let inner = unknown::first(&value[name], &fields[..if is_http { 5 } else { 2 }])
-        .map(|error| within(name, error));
+        .map(|error| prefix_field(name, error));
     notes.extend(
         unknown
             .into_iter()
             .chain(inner)
             .map(|error| error.so("so it is ignored")),
     );
-    let mut probe = handler(&value[name], is_http, named).map_err(|error| within(name, error))?;
+    let mut probe =
+        handler(&value[name], is_http, named).map_err(|error| prefix_field(name, error))?;
     if probe.host == "localhost"
         || address::parse(&probe.host).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified())
     {

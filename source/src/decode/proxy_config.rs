@@ -139,11 +139,11 @@ const LOOPBACK: [IpNet; 2] = [
 ];
 
 /// Normalizes a value as Go's YAML decoding does: null fields are dropped, and `1e3` becomes an integer.
-fn as_in_go(value: &Value) -> Value {
+fn normalize_like_go(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
             let set = fields.iter().filter(|(_, value)| !value.is_null());
-            set.map(|(name, value)| (name.clone(), as_in_go(value)))
+            set.map(|(name, value)| (name.clone(), normalize_like_go(value)))
                 .collect()
         }
         Value::Number(number) if number.is_f64() => {
@@ -158,7 +158,7 @@ fn as_in_go(value: &Value) -> Value {
 
 /// Decodes a KubeProxyConfiguration. Keeps the valid fields, and returns errors for the rest.
 pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
-    let value = &as_in_go(value);
+    let value = &normalize_like_go(value);
     let raw: ProxyConfigJson = typed(value)?;
     let mut config = ProxyConfig::default();
     let mut notes = not_followed(value, &raw);

@@ -42,7 +42,7 @@ impl Type {
     }
 
     /// Validates a scalar. If the API server would reject the value, returns a message with the fix and the fallback.
-    pub(super) fn wrong(&self, value: &Value) -> Option<String> {
+    pub(super) fn scalar_error(&self, value: &Value) -> Option<String> {
         let shown = match value {
             Value::Bool(_) | Value::Number(_) => value.to_string(),
             _ => quoted(value.as_str().unwrap_or(&value.to_string())),

@@ -31,11 +31,11 @@ pub(super) fn list(
     raw.unwrap_or_default()
         .into_iter()
         .enumerate()
-        .map(|(i, raw)| one(&format!("{field}[{i}]"), raw))
+        .map(|(i, raw)| decode_selector(&format!("{field}[{i}]"), raw))
         .collect()
 }
 
-pub(super) fn one(field: &str, raw: SelectorJson) -> Result<LabelSelector, FieldError> {
+pub(super) fn decode_selector(field: &str, raw: SelectorJson) -> Result<LabelSelector, FieldError> {
     let mut match_expressions = Vec::new();
     for (i, e) in raw
         .match_expressions

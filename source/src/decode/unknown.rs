@@ -98,7 +98,7 @@ enum PathSegment<'v> {
 impl<'v> Search<'v> {
     /// Checks `value` recursively against the schema `of`. Type errors in fields that ferrolb uses are left to the decoder.
     fn within(&mut self, value: &'v Value, of: &'static Type) {
-        if let Some(message) = of.wrong(value) {
+        if let Some(message) = of.scalar_error(value) {
             let path: String = self.path.iter().map(PathSegment::text).collect();
             let error = FieldError::new(path.trim_start_matches('.'), message);
             return self.push(error, false);

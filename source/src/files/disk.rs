@@ -19,7 +19,7 @@ pub(super) trait Disk: Debug + Send + Sync {
     }
 
     /// The subdirectories of a directory that are not hidden.
-    fn subfolders(&self, dir: &Path) -> Vec<PathBuf> {
+    fn subdirectories(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(dir).into_iter().flatten();
         let folders = entries.filter_map(Result::ok).filter(|entry| {
             !entry.file_name().as_encoded_bytes().starts_with(b".")

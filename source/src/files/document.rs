@@ -104,7 +104,7 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
             break;
         }
         let plain = pasted::plain(document);
-        match plain.filter(|plain| reads_better(&plain.text, document, namespace)) {
+        match plain.filter(|plain| prefers_ascii_version(&plain.text, document, namespace)) {
             None => file.document(line, document),
             Some(plain) => {
                 let cause = Cause::Invalid {
@@ -120,7 +120,7 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
 
 /// Whether to use `plain`, the document with its Unicode lookalikes replaced: true if it has fewer errors than `written`, or as many but a
 /// different result. Lookalikes in unused text, such as a description, make no difference.
-fn reads_better(plain: &str, written: &str, namespace: &str) -> bool {
+fn prefers_ascii_version(plain: &str, written: &str, namespace: &str) -> bool {
     let [plain, written] = [plain, written].map(|document| {
         let mut file = File::new("", namespace, 0);
         file.document(1, document);
@@ -289,13 +289,13 @@ impl Reader<'_, '_> {
         match decoded {
             Decoded::Good(object, notes) => {
                 self.notes(&subject, path, notes);
-                self.good(*object, false, &subject, path);
+                self.accept_object(*object, false, &subject, path);
             }
             Decoded::Part(object, error, notes) => {
                 let consequence = Consequence::Rest;
                 self.problem(&subject, path, error, consequence);
-                self.beside(&subject, path, notes, consequence);
-                self.good(*object, true, &subject, path);
+                self.report_secondary(&subject, path, notes, consequence);
+                self.accept_object(*object, true, &subject, path);
             }
             Decoded::Broken(identity, error, notes) => {
                 let instead = match subject.kind() {
@@ -303,7 +303,7 @@ impl Reader<'_, '_> {
                     _ => Consequence::Unused,
                 };
                 self.problem(&subject, path, error, instead);
-                self.beside(&subject, path, notes, instead);
+                self.report_secondary(&subject, path, notes, instead);
                 match identity {
                     Some(identity) => self.file.read.broken.push(identity),
                     None => self.file.read.unknown = true,
@@ -327,7 +327,7 @@ impl Reader<'_, '_> {
         self.take(value, path, MAX_LIST_DEPTH);
     }
 
-    fn good(&mut self, mut object: Object, partial: bool, subject: &Subject, path: &str) {
+    fn accept_object(&mut self, mut object: Object, partial: bool, subject: &Subject, path: &str) {
         let refused = node_ports::restrict(&mut object);
         self.notes(subject, path, refused);
         let identity = (object.kind(), object.key());
@@ -359,11 +359,11 @@ impl Reader<'_, '_> {
         path: &str,
         notes: impl IntoIterator<Item = FieldError>,
     ) {
-        self.beside(subject, path, notes, Consequence::Partial);
+        self.report_secondary(subject, path, notes, Consequence::Partial);
     }
 
     /// Reports an object's additional field errors. `main` is the effect of its first error, such as rejecting the object.
-    fn beside(
+    fn report_secondary(
         &mut self,
         subject: &Subject,
         path: &str,
@@ -371,7 +371,7 @@ impl Reader<'_, '_> {
         main: Consequence,
     ) {
         for error in errors {
-            let consequence = error.beside(main);
+            let consequence = error.secondary_consequence(main);
             self.problem(subject, path, error, consequence);
         }
     }

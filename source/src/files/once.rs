@@ -57,7 +57,7 @@ fn scan(path: &Path) -> io::Result<(Scan, Option<String>)> {
         let text = text::read(stdin(), Limits::default().file_bytes)?;
         ("stdin".to_owned(), text)
     } else if path.metadata()?.is_dir() {
-        return Ok((folder(path)?, None));
+        return Ok((scan_directory(path)?, None));
     } else {
         (path.display().to_string(), content(path)?)
     };
@@ -72,7 +72,7 @@ fn scan(path: &Path) -> io::Result<(Scan, Option<String>)> {
 }
 
 /// Scans a directory, and prefixes all file names and locations with `path`.
-fn folder(path: &Path) -> io::Result<Scan> {
+fn scan_directory(path: &Path) -> io::Result<Scan> {
     let mut scan = Scanner::new(path.to_owned(), Limits::default()).scan();
     if let Some(error) = scan.missing.take() {
         return Err(io::Error::other(error));

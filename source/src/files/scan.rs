@@ -80,7 +80,7 @@ struct CachedFile {
     fresh: bool,
     read: Arc<Read>,
     /// Whether the file's problems were truncated at the scan's reporting limit.
-    cut: bool,
+    truncated: bool,
 }
 
 /// The resolution of timestamps: a file system's clock may be as coarse as a jiffy, and that of a network file system coarser.
@@ -94,7 +94,7 @@ pub struct Scanner {
     limits: Limits,
     known: BTreeMap<String, CachedFile>,
     /// How many more file problems the current scan may record. Starts one above the reporting limit.
-    room: usize,
+    problem_budget: usize,
 }
 
 impl Scanner {
@@ -110,32 +110,40 @@ impl Scanner {
             dir,
             limits,
             known: BTreeMap::new(),
-            room: 0,
+            problem_budget: 0,
         }
     }
 
     /// Scans the directory, rereading only files that may have changed.
     pub fn scan(&mut self) -> Scan {
         let mut scan = Scan::default();
-        self.room = list::MAX_PROBLEMS + 1;
+        self.problem_budget = list::MAX_PROBLEMS + 1;
         match self.list(&self.dir) {
             Err(error) => {
                 scan.missing = Some(format!("{}: {error}", self.dir.display()));
                 return scan;
             }
-            Ok(names) => self.folder("", "default", names, &mut scan),
+            Ok(names) => self.scan_directory("", "default", names, &mut scan),
         }
         self.known.retain(|path, _| scan.files.contains_key(path));
         scan
     }
 
     /// Scans the files of one directory; `prefix` is its path with a trailing slash.
-    fn folder(&mut self, prefix: &str, namespace: &str, names: Vec<String>, scan: &mut Scan) {
+    fn scan_directory(
+        &mut self,
+        prefix: &str,
+        namespace: &str,
+        names: Vec<String>,
+        scan: &mut Scan,
+    ) {
         for name in names {
             let path = format!("{prefix}{name}");
             let full = self.dir.join(&path);
             match self.disk.metadata(&full) {
-                Ok(metadata) if metadata.is_dir() => self.subfolder(path, &full, prefix, scan),
+                Ok(metadata) if metadata.is_dir() => {
+                    self.scan_subdirectory(path, &full, prefix, scan)
+                }
                 _ if !is_manifest(&name) && misnamed(&name).is_none() => {}
                 Ok(metadata) => self.file(path, &full, &metadata, namespace, scan),
                 Err(error) if self.is_gone(&full, &error) => {}
@@ -150,7 +158,7 @@ impl Scanner {
         error.kind() == io::ErrorKind::NotFound && !self.disk.is_link(full)
     }
 
-    fn subfolder(&mut self, path: String, full: &Path, prefix: &str, scan: &mut Scan) {
+    fn scan_subdirectory(&mut self, path: String, full: &Path, prefix: &str, scan: &mut Scan) {
         let misplaced = |text: String| {
             let cause = Cause::Misplaced { text };
             Problem::new(Subject::Input, cause).at(path.clone())
@@ -166,7 +174,7 @@ impl Scanner {
             scan.problems.push(misplaced(text));
         } else {
             match self.list(full) {
-                Ok(names) => self.folder(&format!("{path}/"), &path, names, scan),
+                Ok(names) => self.scan_directory(&format!("{path}/"), &path, names, scan),
                 // The subdirectory may have just been deleted. Keep its objects until the next scan confirms that.
                 Err(error) => {
                     let problem = cannot_read(Unreadable::Folder, &path, &error);
@@ -209,9 +217,11 @@ impl Scanner {
         if let Some(known) = self.known.get(&path)
             && known.stamp == stamp
             && !known.fresh
-            && !(known.cut && known.read.problems.len() < self.room)
+            && !(known.truncated && known.read.problems.len() < self.problem_budget)
         {
-            self.room = self.room.saturating_sub(known.read.problems.len());
+            self.problem_budget = self
+                .problem_budget
+                .saturating_sub(known.read.problems.len());
             scan.files.insert(path, Arc::clone(&known.read));
             return;
         }
@@ -224,10 +234,10 @@ impl Scanner {
                     let error = io::Error::other(error);
                     read = read.misnamed(cannot_read(Unreadable::File, &path, &error));
                 }
-                let cut = read.problems.len() > self.room;
-                read.problems.truncate(self.room);
+                let truncated = read.problems.len() > self.problem_budget;
+                read.problems.truncate(self.problem_budget);
                 read.problems.shrink_to_fit();
-                self.room -= read.problems.len();
+                self.problem_budget -= read.problems.len();
                 // Reuse the `Arc`s of unchanged content, so that later comparisons are cheap.
                 let read = match self.known.get(&path) {
                     Some(known) if *known.read == read => Arc::clone(&known.read),
@@ -247,7 +257,7 @@ impl Scanner {
                     stamp,
                     fresh,
                     read,
-                    cut,
+                    truncated,
                 };
                 self.known.insert(path, known);
             }

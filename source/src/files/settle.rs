@@ -51,14 +51,14 @@ pub struct Settle {
     /// Active objects that no file defines, and since when. `None` if the object may be in an unreadable file or subdirectory.
     missing: BTreeMap<Identity, Option<Instant>>,
     /// The problems for objects that are defined in more than one file.
-    twice: BTreeMap<Identity, Vec<Problem>>,
+    duplicates: BTreeMap<Identity, Vec<Problem>>,
     problems: Vec<Problem>,
     /// Objects whose file or line has changed, to report with the next batch.
     moved: Vec<(Identity, Place)>,
     /// The last scan in which the manifest directory was readable.
     last: Scan,
     /// Whether the directory has gone missing since the scan in `last`.
-    away: bool,
+    directory_missing: bool,
     /// When the content of the directory last changed.
     changed: Option<Instant>,
     /// The earliest time at which an object that awaits removal went missing.
@@ -72,11 +72,11 @@ impl Settle {
             settle,
             entries: BTreeMap::new(),
             missing: BTreeMap::new(),
-            twice: BTreeMap::new(),
+            duplicates: BTreeMap::new(),
             problems: Vec::new(),
             moved: Vec::new(),
             last: Scan::default(),
-            away: false,
+            directory_missing: false,
             changed: None,
             waiting: None,
         }
@@ -86,10 +86,14 @@ impl Settle {
     pub fn step(&mut self, scan: Scan, now: Instant) -> Option<Batch> {
         let first = self.changed.is_none();
         if let Some(error) = &scan.missing {
-            return if first { None } else { self.away(error, now) };
+            return if first {
+                None
+            } else {
+                self.on_directory_missing(error, now)
+            };
         }
-        let away = std::mem::take(&mut self.away);
-        if !first && !away && self.last == scan {
+        let directory_missing = std::mem::take(&mut self.directory_missing);
+        if !first && !directory_missing && self.last == scan {
             // The directory is unchanged, so only a pending removal can produce a batch.
             self.waiting?;
         } else {
@@ -102,14 +106,14 @@ impl Settle {
         let mut problems = self.last.problems.clone();
         let read = self.last.files.values();
         problems.extend(read.flat_map(|read| read.problems.iter().cloned()));
-        let hiding = self.hiding();
+        let hiding = self.files_hiding_objects();
         problems.iter_mut().for_each(|p| self.qualify(p, &hiding));
-        problems.extend(self.twice.values().flatten().cloned());
+        problems.extend(self.duplicates.values().flatten().cloned());
         self.batch(first, changes, problems)
     }
 
     /// The manifest files whose unreadable part may still define an active object.
-    fn hiding(&self) -> BTreeSet<&str> {
+    fn files_hiding_objects(&self) -> BTreeSet<&str> {
         let hidden = self.missing.iter().filter(|(_, since)| since.is_none());
         let misnamed = self.last.files.values().filter(|read| read.misnamed);
         let held = misnamed.flat_map(|read| &read.broken);
@@ -139,11 +143,11 @@ impl Settle {
     }
 
     /// Handles a missing manifest directory: cancels pending removals and reports the problem.
-    fn away(&mut self, error: &str, now: Instant) -> Option<Batch> {
+    fn on_directory_missing(&mut self, error: &str, now: Instant) -> Option<Batch> {
         self.missing.values_mut().for_each(|since| *since = None);
         self.waiting = None;
         self.changed = Some(now);
-        self.away = true;
+        self.directory_missing = true;
         let mut problems = self.problems.clone();
         problems.retain(|p| !is_missing(p));
         problems.insert(0, missing(error));
@@ -152,11 +156,11 @@ impl Settle {
 
     /// When the next missing object is due for removal. The caller must rescan then.
     pub fn due(&self) -> Option<Instant> {
-        self.waiting.map(|since| self.goes(since))
+        self.waiting.map(|since| self.removal_time(since))
     }
 
     /// The removal time for an object that went missing at `since`.
-    fn goes(&self, since: Instant) -> Instant {
+    fn removal_time(&self, since: Instant) -> Instant {
         let quiet = self.changed.map_or(since, |c| c.max(since)) + self.settle;
         quiet.min(since + self.settle * MAX_SETTLE_FACTOR)
     }
@@ -198,7 +202,7 @@ impl Settle {
             return;
         };
         let mut origin: Option<Place> = None;
-        let mut twice = Vec::new();
+        let mut duplicates = Vec::new();
         for file in &entry.files {
             let Some(held) = index.get(&scan.files, file, &identity) else {
                 continue;
@@ -212,7 +216,7 @@ impl Settle {
                 continue;
             };
             if let Some(first) = &origin {
-                twice.push(double(&identity, &found.origin, first));
+                duplicates.push(duplicate_problem(&identity, &found.origin, first));
                 continue;
             }
             origin = Some(found.origin.clone());
@@ -239,10 +243,10 @@ impl Settle {
         } else {
             self.missing.entry(identity.clone()).or_default();
         }
-        if twice.is_empty() {
-            self.twice.remove(&identity);
+        if duplicates.is_empty() {
+            self.duplicates.remove(&identity);
         } else {
-            self.twice.insert(identity.clone(), twice);
+            self.duplicates.insert(identity.clone(), duplicates);
         }
         if entry.delivered.is_some() || !entry.files.is_empty() {
             self.entries.insert(identity, entry);
@@ -263,7 +267,7 @@ impl Settle {
         }
         self.waiting = None;
         for (identity, since) in gone {
-            if self.goes(since) <= now {
+            if self.removal_time(since) <= now {
                 self.missing.remove(&identity);
                 if let Some(entry) = self.entries.get_mut(&identity) {
                     entry.delivered = None;
@@ -372,7 +376,7 @@ fn is_missing(problem: &Problem) -> bool {
     matches!(&problem.cause, Cause::Unreadable { what, .. } if *what == manifests)
 }
 
-fn double((kind, key): &Identity, origin: &Place, first: &Place) -> Problem {
+fn duplicate_problem((kind, key): &Identity, origin: &Place, first: &Place) -> Problem {
     let cause = Cause::Duplicate {
         first: first.to_string(),
     };

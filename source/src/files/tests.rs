@@ -889,9 +889,9 @@ impl Disk for Gated {
         Kernel.list(dir)
     }
 
-    fn subfolders(&self, dir: &Path) -> Vec<PathBuf> {
+    fn subdirectories(&self, dir: &Path) -> Vec<PathBuf> {
         self.pass();
-        Kernel.subfolders(dir)
+        Kernel.subdirectories(dir)
     }
 
     fn metadata(&self, path: &Path) -> std::io::Result<fs::Metadata> {

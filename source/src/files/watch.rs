@@ -66,7 +66,7 @@ pub struct Watch {
 pub(super) struct Followed {
     /// The watch on the manifest directory's parent.
     parent: Option<WatchDescriptor>,
-    folders: Vec<WatchDescriptor>,
+    directories: Vec<WatchDescriptor>,
 }
 
 /// Adds and removes inotify watches as directories change. Separate from the event stream, because file system calls may hang.
@@ -136,7 +136,7 @@ impl Watch {
                 Some(Ok(event)) => {
                     // Ignore events for other entries of the parent directory, which may be busy.
                     let elsewhere = self.followed.parent.as_ref() == Some(&event.wd)
-                        && !self.followed.folders.contains(&event.wd)
+                        && !self.followed.directories.contains(&event.wd)
                         && event.name.is_some()
                         && event.name != self.name;
                     if !elsewhere {
@@ -174,7 +174,7 @@ impl Follower {
             parent = self.watches.add(above, mask).ok();
         }
         let mut followed = BTreeMap::new();
-        for folder in std::iter::once(self.dir.clone()).chain(disk.subfolders(&self.dir)) {
+        for folder in std::iter::once(self.dir.clone()).chain(disk.subdirectories(&self.dir)) {
             // This fails if the directory was just deleted or the inotify watch limit is reached. Polling is the fallback.
             if let Ok(watch) = self.watches.add(&folder, inside | WatchMask::ONLYDIR) {
                 followed.insert(folder, watch);
@@ -189,7 +189,7 @@ impl Follower {
         self.followed = followed;
         Followed {
             parent,
-            folders: self.followed.values().cloned().collect(),
+            directories: self.followed.values().cloned().collect(),
         }
     }
 }

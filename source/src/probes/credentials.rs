@@ -10,8 +10,8 @@ use kube::config::Kubeconfig;
 use secrecy::ExposeSecret;
 use tokio_rustls::TlsConnector;
 
-use super::request::{Failure, ask_over};
-use crate::cluster::access::chosen;
+use super::request::{Failure, probe_with_tls};
+use crate::cluster::access::context_config;
 use crate::cluster::transport::tls;
 
 type Unusable = Box<dyn Error + Send + Sync>;
@@ -36,7 +36,7 @@ impl Credentials {
     /// Loads the credentials of a kubeconfig's current context. The server certificate is verified against the
     /// kubeconfig's server name, not the probe's host.
     pub async fn of_kubeconfig(path: &Path) -> Result<Self, Unusable> {
-        Self::new(&chosen(Kubeconfig::read_from(path), path, None).await?)
+        Self::new(&context_config(Kubeconfig::read_from(path), path, None).await?)
     }
 
     fn new(config: &Config) -> Result<Self, Unusable> {
@@ -62,6 +62,6 @@ impl Credentials {
         if let Some(get) = &mut probe.http {
             Arc::make_mut(get).headers.extend(self.headers.clone());
         }
-        ask_over(&self.tls, &probe).await
+        probe_with_tls(&self.tls, &probe).await
     }
 }

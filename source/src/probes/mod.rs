@@ -41,7 +41,7 @@ pub struct Probed<S> {
     readiness: Readiness,
     tasks: JoinSet<()>,
     running: BTreeMap<Arc<Probe>, AbortHandle>,
-    tell: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>,
+    verdict_sender: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>,
     verdicts: mpsc::UnboundedReceiver<(Arc<Probe>, Verdict)>,
     /// When the wrapped source delivered its initial objects. Probe schedules are aligned to this time.
     origin: Option<Instant>,
@@ -53,13 +53,13 @@ pub struct Probed<S> {
 impl<S> Probed<S> {
     /// Wraps a source. Probes begin with its first batch.
     pub fn new(source: S) -> Self {
-        let (tell, verdicts) = mpsc::unbounded_channel();
+        let (verdict_sender, verdicts) = mpsc::unbounded_channel();
         Self {
             source,
             readiness: Readiness::default(),
             tasks: JoinSet::new(),
             running: BTreeMap::new(),
-            tell,
+            verdict_sender,
             verdicts,
             origin: None,
             held: None,
@@ -67,15 +67,20 @@ impl<S> Probed<S> {
         }
     }
 
-    fn take_in(&mut self, mut batch: Batch) {
+    fn apply_batch(&mut self, mut batch: Batch) {
         let (now, is_first) = (Instant::now(), self.origin.is_none());
         let origin = *self.origin.get_or_insert(now);
-        for (probe, tally) in self.readiness.take_in(&mut batch, is_first) {
+        for (probe, tally) in self.readiness.apply_batch(&mut batch, is_first) {
             if let Some(task) = self.running.remove(&probe) {
                 task.abort();
             }
             if let Some(tally) = tally {
-                let task = run(Arc::clone(&probe), tally, origin, self.tell.clone());
+                let task = run(
+                    Arc::clone(&probe),
+                    tally,
+                    origin,
+                    self.verdict_sender.clone(),
+                );
                 self.running.insert(probe, self.tasks.spawn(task));
             }
         }
@@ -102,7 +107,7 @@ impl<S: Source> Source for Probed<S> {
             }
             let due = self.held.as_ref().map(|(_, at)| *at);
             tokio::select! {
-                batch = self.source.next(), if due.is_none() => self.take_in(batch?),
+                batch = self.source.next(), if due.is_none() => self.apply_batch(batch?),
                 Some((probe, verdict)) = self.verdicts.recv() => {
                     self.readiness.set(&probe, verdict);
                     self.held.get_or_insert_with(|| (Batch::default(), Instant::now() + BATCH_DELAY));
@@ -117,12 +122,12 @@ impl<S: Source> Source for Probed<S> {
     }
 }
 
-/// Runs one readiness probe periodically, and sends each readiness change to `tell`.
+/// Runs one readiness probe periodically, and sends each readiness change to `verdict_sender`.
 async fn run(
     probe: Arc<Probe>,
     mut tally: Tally,
     origin: Instant,
-    tell: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>,
+    verdict_sender: mpsc::UnboundedSender<(Arc<Probe>, Verdict)>,
 ) {
     if !tally.is_at_start() {
         tokio::time::sleep(probe.initial_delay).await;
@@ -137,7 +142,7 @@ async fn run(
         // The request's large future is boxed, so that a task takes little memory between probes.
         let result = Box::pin(ask(&probe)).await;
         if let Some(verdict) = tally.count(&probe, result) {
-            let _ = tell.send((Arc::clone(&probe), verdict));
+            let _ = verdict_sender.send((Arc::clone(&probe), verdict));
         }
         turns.tick().await;
     }

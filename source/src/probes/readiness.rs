@@ -36,14 +36,14 @@ pub(super) enum Verdict {
 pub(super) struct Tally {
     verdict: Verdict,
     /// The number of consecutive probe results that contradict the current readiness.
-    against: u32,
+    contrary_results: u32,
 }
 
 impl Tally {
     pub(super) fn new(verdict: Verdict) -> Self {
         Self {
             verdict,
-            against: 0,
+            contrary_results: 0,
         }
     }
 
@@ -59,11 +59,15 @@ impl Tally {
             (Verdict::Ready, _) => (result.is_err(), probe.failure_threshold),
             (Verdict::Unready(_), _) => (result.is_ok(), probe.success_threshold),
         };
-        self.against = if is_against { self.against + 1 } else { 0 };
-        if is_against && self.against < threshold {
+        self.contrary_results = if is_against {
+            self.contrary_results + 1
+        } else {
+            0
+        };
+        if is_against && self.contrary_results < threshold {
             return None;
         }
-        self.against = 0;
+        self.contrary_results = 0;
         let new = result.map_or_else(
             |failure| Verdict::Unready(Some(failure)),
             |()| Verdict::Ready,
@@ -95,7 +99,7 @@ pub(super) struct Readiness {
 impl Readiness {
     /// Removes the EndpointSlices with readiness probes from `batch`, for `complete` to add back. Returns the probes to start (`Some`) and
     /// to stop (`None`).
-    pub(super) fn take_in(
+    pub(super) fn apply_batch(
         &mut self,
         batch: &mut Batch,
         is_first: bool,
@@ -118,7 +122,7 @@ impl Readiness {
             .flat_map(|service| self.slices.of(service));
         let in_use = BTreeSet::from_iter(
             before
-                .flat_map(|slice| self.judged(slice).endpoints)
+                .flat_map(|slice| self.with_probe_results(slice).endpoints)
                 .filter(|e| e.ready)
                 .map(|e| e.address),
         );
@@ -199,7 +203,7 @@ impl Readiness {
         let slices = Vec::from_iter(
             dirty
                 .iter()
-                .filter_map(|key| Some(self.judged(self.slices.get(key)?))),
+                .filter_map(|key| Some(self.with_probe_results(self.slices.get(key)?))),
         );
         self.dirty_services
             .extend(slices.iter().map(|slice| slice.service.clone()));
@@ -233,15 +237,15 @@ impl Readiness {
         Some(&self.probes.get(probe)?.0)
     }
 
-    fn judged(&self, slice: &EndpointSlice) -> EndpointSlice {
-        let passed = without(slice, |probe| {
+    fn with_probe_results(&self, slice: &EndpointSlice) -> EndpointSlice {
+        let passed = mark_unready(slice, |probe| {
             self.verdict(probe)
                 .is_some_and(|verdict| *verdict != Verdict::Ready)
         });
         if passed.endpoints.iter().any(|endpoint| endpoint.ready) {
             return passed;
         }
-        without(slice, |probe| {
+        mark_unready(slice, |probe| {
             matches!(self.verdict(probe), Some(Verdict::Unready(_)))
         })
     }
@@ -278,7 +282,7 @@ impl Readiness {
 }
 
 /// A copy of `slice` in which endpoints whose probe matches `is_failing` are neither ready nor serving.
-fn without(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> EndpointSlice {
+fn mark_unready(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> EndpointSlice {
     let failing = slice.probes.iter().filter(|(_, probe)| is_failing(probe));
     let failing: BTreeSet<IpAddr> = failing.map(|(address, _)| *address).collect();
     let mut slice = slice.clone();
@@ -295,5 +299,5 @@ fn without(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> Endpoi
 
 /// A copy of `slice` with every probed endpoint marked not ready, so that it is equal on nodes with different probe results.
 pub fn without_results(slice: &EndpointSlice) -> EndpointSlice {
-    without(slice, |_| true)
+    mark_unready(slice, |_| true)
 }

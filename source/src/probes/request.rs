@@ -59,10 +59,10 @@ fn unanswered(error: impl fmt::Display) -> Failure {
 
 /// Runs a probe once, within its timeout.
 pub async fn ask(probe: &Probe) -> Result<(), Failure> {
-    ask_over(&TLS.clone().map_err(unanswered)?, probe).await
+    probe_with_tls(&TLS.clone().map_err(unanswered)?, probe).await
 }
 
-pub(super) async fn ask_over(tls: &TlsConnector, probe: &Probe) -> Result<(), Failure> {
+pub(super) async fn probe_with_tls(tls: &TlsConnector, probe: &Probe) -> Result<(), Failure> {
     let deadline = Instant::now() + probe.timeout;
     let late = || format!("timed out after {:?}", probe.timeout);
     let connect =

@@ -97,7 +97,7 @@ fn said(batch: &Batch) -> String {
 
 /// Returns what is delivered, and the ports of the probes that are started and stopped.
 fn apply(readiness: &mut Readiness, mut batch: Batch, is_first: bool) -> (Batch, Vec<(u16, bool)>) {
-    let orders = readiness.take_in(&mut batch, is_first).into_iter();
+    let orders = readiness.apply_batch(&mut batch, is_first).into_iter();
     (
         readiness.complete(batch),
         orders

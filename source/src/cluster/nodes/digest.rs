@@ -56,7 +56,7 @@ pub(super) struct Hashes {
 
 impl Hashes {
     /// Applies a watch event. Returns the names of the Nodes whose hash changed.
-    pub(super) fn hear(&mut self, news: &WatchEvent) -> Vec<String> {
+    pub(super) fn apply_event(&mut self, news: &WatchEvent) -> Vec<String> {
         self.failing = matches!(news, WatchEvent::Failed(_) | WatchEvent::Unknown(_));
         match news {
             WatchEvent::ListBegins => self.list = Some(BTreeMap::new()),

@@ -57,7 +57,7 @@ pub(in crate::cluster) async fn follow(
     group: WatchGroup,
     agent: Agent,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
+    sender: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 ) {
     let mut follower = Follower {
         digests: digests(&group, Api::namespaced(client.clone(), &agent.namespace)),
@@ -66,7 +66,7 @@ pub(in crate::cluster) async fn follow(
         client,
         group,
         number,
-        tell,
+        sender,
     };
     let mut earliest = Instant::now();
     while let Some(digest) = follower.watch_all(earliest).await {
@@ -87,7 +87,7 @@ struct Follower {
     hashes: Hashes,
     digests: BoxStream<'static, Digest>,
     number: usize,
-    tell: mpsc::Sender<(usize, Vec<WatchEvent>)>,
+    sender: mpsc::Sender<(usize, Vec<WatchEvent>)>,
 }
 
 impl Follower {
@@ -95,7 +95,7 @@ impl Follower {
     async fn watch_all(&mut self, earliest: Instant) -> Option<Digest> {
         let mut all = Watch::start(&self.client, &self.group, Resource::nodes());
         // Mark the hashes from any earlier watch as stale.
-        self.hashes.hear(&WatchEvent::ListBegins);
+        self.hashes.apply_event(&WatchEvent::ListBegins);
         loop {
             tokio::select! {
                 news = all.next() => self.deliver(news?).await?,
@@ -123,7 +123,7 @@ impl Follower {
         loop {
             tokio::select! {
                 news = own.next() => {
-                    let changes = news?.into_iter().flat_map(|news| of_one(news, &self.own, &mut listed));
+                    let changes = news?.into_iter().flat_map(|news| translate_node_event(news, &self.own, &mut listed));
                     let changes = changes.collect();
                     self.deliver(changes).await?;
                 }
@@ -158,9 +158,9 @@ impl Follower {
 
     /// Records and sends Node events. Cancel-safe: delivers all events or none.
     async fn deliver(&mut self, news: Vec<WatchEvent>) -> Option<()> {
-        let place = self.tell.reserve().await.ok()?;
+        let place = self.sender.reserve().await.ok()?;
         for news in &news {
-            self.hashes.hear(news);
+            self.hashes.apply_event(news);
         }
         place.send((self.number, news));
         Some(())
@@ -169,7 +169,11 @@ impl Follower {
 
 /// Translates an event from a single-Node watch for the stream of all Nodes. A relist becomes an update or deletion, so that other Nodes
 /// are unaffected. `listed` holds the Node until the list ends.
-fn of_one(news: WatchEvent, name: &str, listed: &mut Option<WatchEvent>) -> Option<WatchEvent> {
+fn translate_node_event(
+    news: WatchEvent,
+    name: &str,
+    listed: &mut Option<WatchEvent>,
+) -> Option<WatchEvent> {
     match news {
         WatchEvent::ListBegins => *listed = None,
         WatchEvent::Listed(key, node) => *listed = Some(WatchEvent::Applied(key, node)),

@@ -35,26 +35,29 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A watch that ends when it is dropped.
 pub(super) struct Watch {
-    news: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
+    events: mpsc::Receiver<(usize, Vec<WatchEvent>)>,
     _task: JoinSet<()>,
 }
 
 impl Watch {
     pub(super) fn start(client: &Client, group: &WatchGroup, resource: Resource) -> Self {
-        let (tell, news) = mpsc::channel(1);
+        let (sender, events) = mpsc::channel(1);
         let mut task = JoinSet::new();
         task.spawn(watch::follow(
             client.clone(),
             group.clone(),
             resource,
             0,
-            tell,
+            sender,
         ));
-        Self { news, _task: task }
+        Self {
+            events,
+            _task: task,
+        }
     }
 
     pub(super) async fn next(&mut self) -> Option<Vec<WatchEvent>> {
-        Some(self.news.recv().await?.1)
+        Some(self.events.recv().await?.1)
     }
 }
 

@@ -32,7 +32,7 @@ pub async fn publish(client: Client, namespace: String) {
             biased;
             news = nodes.next() => {
                 let Some(news) = news else { return };
-                for name in news.iter().flat_map(|news| hashes.hear(news)) {
+                for name in news.iter().flat_map(|news| hashes.apply_event(news)) {
                     recent.retain(|other| *other != name);
                     recent.insert(0, name);
                     recent.truncate(MAX_NAMED_NODES);

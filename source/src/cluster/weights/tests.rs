@@ -6,7 +6,7 @@ use super::*;
 use crate::decode;
 
 fn upsert(value: &Value) -> Change {
-    match sift(decode::object(value, "default")) {
+    match discard_default_pod(decode::object(value, "default")) {
         Decoded::Good(object, _) => Change::Upsert(*object),
         other => panic!("{other:?}"),
     }
@@ -90,7 +90,7 @@ fn a_pod_of_another_namespace_and_a_previous_owner_of_the_address_do_not_count()
 
 #[test]
 fn a_pod_without_a_weight_is_not_kept_and_a_wrong_weight_is_reported() {
-    let sifted = |weight| sift(decode::object(&pod("a", 1, weight), "default"));
+    let sifted = |weight| discard_default_pod(decode::object(&pod("a", 1, weight), "default"));
     assert!(matches!(sifted(""), Decoded::Ignored(None)));
     assert!(matches!(sifted("heavy"), Decoded::Good(_, notes) if notes.len() == 1));
 }

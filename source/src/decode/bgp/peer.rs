@@ -49,16 +49,16 @@ struct Spec {
     vrf: Option<String>,
 }
 
-fn wrong<T>(name: &str, text: impl Into<String>) -> Result<T, FieldError> {
+fn field_error<T>(name: &str, text: impl Into<String>) -> Result<T, FieldError> {
     Err(FieldError::new(format!("spec.{name}"), text))
 }
 
-fn set(text: &Option<String>) -> Option<&str> {
+fn non_empty(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
 fn address(name: &str, text: &Option<String>) -> Result<Option<IpAddr>, FieldError> {
-    set(text)
+    non_empty(text)
         .map(|text| ip(format!("spec.{name}"), text))
         .transpose()
 }
@@ -67,18 +67,18 @@ fn address(name: &str, text: &Option<String>) -> Result<Option<IpAddr>, FieldErr
 fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
     let asn = |name, given: Option<i64>| within(name, given.filter(|asn| *asn != 0), 1..=u32::MAX);
     let Some(mine) = asn("myASN", spec.my_asn)? else {
-        return wrong("myASN", "is missing: set the nodes' ASN");
+        return field_error("myASN", "is missing: set the nodes' ASN");
     };
-    let theirs = match (asn("peerASN", spec.peer_asn)?, set(&spec.dynamic_asn)) {
+    let theirs = match (asn("peerASN", spec.peer_asn)?, non_empty(&spec.dynamic_asn)) {
         (Some(asn), None) => PeerAsn::Is(asn),
         (None, Some("internal")) => PeerAsn::Is(mine),
         (None, Some("external")) => PeerAsn::External,
         (None, Some(other)) => {
             return Err(one_of("spec.dynamicASN", other, "internal or external"));
         }
-        (None, None) => return wrong("peerASN", "is missing: set the router's ASN"),
+        (None, None) => return field_error("peerASN", "is missing: set the router's ASN"),
         (Some(_), Some(_)) => {
-            return wrong(
+            return field_error(
                 "dynamicASN",
                 "cannot be combined with peerASN: remove one of them",
             );
@@ -93,7 +93,7 @@ fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
         .into_iter()
         .find(|(_, is_set)| *is_set && theirs == PeerAsn::Is(mine))
     {
-        Some((name, _)) => wrong(name, "applies only to eBGP peers: remove it"),
+        Some((name, _)) => field_error(name, "applies only to eBGP peers: remove it"),
         None => Ok((local.unwrap_or(mine), theirs)),
     }
 }
@@ -101,7 +101,7 @@ fn numbers(spec: &Spec) -> Result<(u32, PeerAsn), FieldError> {
 /// The BGP hold time in seconds (0 if it is not set), the keepalive time and the connect time.
 fn timers(spec: &Spec) -> Result<(u16, Option<Duration>, Option<Duration>), FieldError> {
     let time = |name: &str, text| {
-        set(text)
+        non_empty(text)
             .map(|text| duration::parse(&format!("spec.{name}"), text))
             .transpose()
     };
@@ -119,52 +119,52 @@ fn timers(spec: &Spec) -> Result<(u16, Option<Duration>, Option<Duration>), Fiel
             .filter(|seconds| *seconds >= least)
     };
     if keepalive.is_some_and(|time| seconds(time, 1).is_none() || Some(time) > hold) {
-        return wrong(
+        return field_error(
             "keepaliveTime",
             "is out of range: use at least 1s, and at most the hold time",
         );
     }
     if connect.is_some_and(|time| seconds(time, 1).is_none()) {
-        return wrong("connectTime", "is out of range: use 1s to 65535s");
+        return field_error("connectTime", "is out of range: use 1s to 65535s");
     }
     let Some(hold) = hold else {
         return Ok((0, None, connect));
     };
     seconds(hold, 3).map_or_else(
-        || wrong("holdTime", "is out of range: use 3s to 65535s"),
+        || field_error("holdTime", "is out of range: use 3s to 65535s"),
         |hold| Ok((hold, keepalive, connect)),
     )
 }
 
 pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldError> {
     let spec = typed::<ResourceJson<Spec>>(value)?.spec.unwrap_or_default();
-    if set(&spec.interface).is_some() {
-        return wrong(
+    if non_empty(&spec.interface).is_some() {
+        return field_error(
             "interface",
             "unnumbered BGP is not supported: give the router an address, and name it in peerAddress",
         );
     }
-    if set(&spec.vrf).is_some() {
-        return wrong("vrf", "is not supported: peer in the default VRF");
+    if non_empty(&spec.vrf).is_some() {
+        return field_error("vrf", "is not supported: peer in the default VRF");
     }
     let (my_asn, peer_asn) = numbers(&spec)?;
     let (hold_time, keepalive_time, connect_time) = timers(&spec)?;
     let router = match address("peerAddress", &spec.peer_address)? {
-        None => return wrong("peerAddress", "is missing: set the router's IP"),
+        None => return field_error("peerAddress", "is missing: set the router's IP"),
         Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
-            return wrong(
+            return field_error(
                 "peerAddress",
                 "is link-local: use a routable address of the router",
             );
         }
         Some(ip) if ip.is_unspecified() || ip.is_multicast() => {
-            return wrong("peerAddress", "is not a host address: use the router's IP");
+            return field_error("peerAddress", "is not a host address: use the router's IP");
         }
         Some(ip) => ip,
     };
     let source = address("sourceAddress", &spec.source_address)?;
     if source.is_some_and(|source| source.is_ipv4() != router.is_ipv4()) {
-        return wrong(
+        return field_error(
             "sourceAddress",
             "is not in the IP family of peerAddress: use the same family for both",
         );
@@ -172,7 +172,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
     let router_id = match address("routerID", &spec.router_id)? {
         Some(IpAddr::V4(id)) if id != Ipv4Addr::UNSPECIFIED => Some(id),
         Some(_) => {
-            return wrong(
+            return field_error(
                 "routerID",
                 "is not an IPv4 host address: write it like 192.0.2.1",
             );
@@ -183,7 +183,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
         (Value::Null | Value::Object(_), None | Some(Value::Null)) => None,
         (_, Some(Value::String(name))) => (!name.is_empty()).then(|| name.clone()),
         _ => {
-            return wrong(
+            return field_error(
                 "passwordSecret",
                 "does not name a Secret: write it like {name: router}",
             );
@@ -192,19 +192,19 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
     let password = match &spec.password {
         Value::Null => "",
         Value::String(text) if text.len() > Password::MAX_BYTES => {
-            return wrong(
+            return field_error(
                 "password",
                 format!("is too long: use at most {} bytes", Password::MAX_BYTES),
             );
         }
         Value::String(text) if !text.is_empty() && secret.is_some() => {
-            return wrong(
+            return field_error(
                 "password",
                 "cannot be combined with passwordSecret: remove one of them",
             );
         }
         Value::String(text) => text,
-        _ => return wrong("password", "is not a string: put it in quotes"),
+        _ => return field_error("password", "is not a string: put it in quotes"),
     };
     Ok(BgpPeer {
         key,
@@ -227,7 +227,7 @@ pub(super) fn decode(value: &Value, key: ObjectKey) -> Result<BgpPeer, FieldErro
         connect_time,
         password: Password::new(password.as_bytes()),
         secret,
-        bfd_profile: set(&spec.bfd_profile).map(str::to_owned),
+        bfd_profile: non_empty(&spec.bfd_profile).map(str::to_owned),
         graceful_restart: spec.enable_graceful_restart.unwrap_or(true),
         multihop: spec.ebgp_multi_hop.unwrap_or(false),
         dual_stack: spec.dual_stack_address_family.unwrap_or(false),

@@ -142,7 +142,7 @@ fn a_mistake_names_its_field_and_keeps_the_previous_version() {
     ] {
         for (value, field) in [
             (pod(probe), "spec.containers[0].readinessProbe"),
-            (slice(probe), &only_in_a_folder().field),
+            (slice(probe), &standalone_only_warning().field),
         ] {
             let Decoded::Part(_, error, notes) = decoded(&value) else {
                 panic!("{probe}")
@@ -174,7 +174,7 @@ fn what_only_a_kubelet_can_run_is_reported_in_a_folder_and_not_in_a_cluster() {
         );
     }
     let in_cluster = object(&slice("tcpSocket: {port: 1}"), "default");
-    assert!(matches!(in_cluster, Decoded::Good(_, notes) if notes == [only_in_a_folder()]));
+    assert!(matches!(in_cluster, Decoded::Good(_, notes) if notes == [standalone_only_warning()]));
 }
 
 #[test]

@@ -46,14 +46,14 @@ pub(super) fn ports(
     for (i, raw) in list.into_iter().enumerate() {
         let node_port = optional_port(format_args!("spec.ports[{i}].nodePort"), raw.node_port);
         let node_port = wrong.or_default(node_port);
-        let port = wrong.ok(one(i, raw, many, &mut taken, notes));
+        let port = wrong.ok(decode_port(i, raw, many, &mut taken, notes));
         ports.extend(port.map(|port| ServicePort { node_port, ..port }));
     }
     (may_be_empty || !ports.is_empty()).then_some(ports)
 }
 
 /// Decodes one Service port, except its `nodePort`.
-fn one(
+fn decode_port(
     index: usize,
     raw: Port,
     many: bool,
