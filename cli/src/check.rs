@@ -41,7 +41,7 @@ Exit codes: 0 no fault was found, 1 the API server was unreachable or refused
 the request, 2 invalid arguments, 3 a fault was found.";
 
 /// The title of the warning about a default-deny firewall.
-pub(crate) const FIREWALL: &str = "no firewall drops the traffic of Services";
+pub(crate) const FIREWALL: &str = "no firewall drops Service traffic";
 
 /// The state directory of the agent's pod and of the systemd unit.
 const STATE: &str = "/var/lib/ferrolb";
@@ -107,9 +107,8 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
             Some(finding) if finding.is_mild => Mark::Warning,
             _ => Mark::Fault,
         };
-        let fault =
-            fault.map(|f| f.text + ". `ferrolb status --kubeconfig` shows all that is wrong");
-        let title = "nodes, pools and Services are well";
+        let fault = fault.map(|f| f.text + ". `ferrolb status --kubeconfig` lists all problems");
+        let title = "nodes, pools and Services are healthy";
         steps.push(step(title, mark, fault));
     }
     Ok(steps)
@@ -198,7 +197,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) 
         && let Some(advice) = ferrolb_proxy::internal::in_the_way_of(datapath, &chains)
     {
         let says = format!(
-            "a firewall may drop the traffic of Services, for which kube-proxy adds rules and ferrolb does not. {advice}"
+            "a firewall may drop Service traffic: kube-proxy adds rules to accept that traffic, but ferrolb does not. {advice}"
         );
         steps.push(step(FIREWALL, Mark::Warning, Some(says)));
     }
@@ -211,7 +210,7 @@ fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckSt
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
         Err(KernelError::Permission { .. }) if rights(true).mark == Mark::Fault => {
-            (Mark::Unknown, "only root may ask".to_owned())
+            (Mark::Unknown, "this check requires root".to_owned())
         }
         Err(error) => (Mark::Fault, error.to_string()),
     };
@@ -220,7 +219,7 @@ fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckSt
 
 /// Checks that this process has an agent's capabilities. `ours`: ferrolb is the proxy, which also needs `CAP_NET_ADMIN`.
 fn rights(ours: bool) -> CheckStep {
-    let title = "this process has the rights of a node";
+    let title = "this process has the capabilities that an agent needs";
     let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let has = text.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let has = has.and_then(|has| u64::from_str_radix(has.trim(), 16).ok());
@@ -232,7 +231,10 @@ fn rights(ours: bool) -> CheckStep {
     ];
     let lacks = |(bit, _, needed): &&(u64, &str, bool)| *needed && has & bit == 0;
     let lacks = Vec::from_iter(needs.iter().filter(lacks).map(|(_, name, _)| *name));
-    let says = format!("this process lacks {}: run it as root", lacks.join(" and "));
+    let says = format!(
+        "this process is missing {}: run it as root",
+        lacks.join(" and ")
+    );
     step(title, Mark::Fault, (!lacks.is_empty()).then_some(says))
 }
 
@@ -240,7 +242,7 @@ fn rights(ours: bool) -> CheckStep {
 fn ports(ours: bool, agent: Option<Mark>) -> CheckStep {
     let title = "the ports of a node are free";
     if agent.is_some_and(|mark| mark != Mark::Unknown) {
-        let says = "a node runs here, and `ferrolb status` says more".to_owned();
+        let says = "an agent is running here, and `ferrolb status` shows details".to_owned();
         return step(title, Mark::Good, Some(says));
     }
     let any = Ipv4Addr::UNSPECIFIED;
@@ -255,11 +257,12 @@ fn ports(ours: bool, agent: Option<Mark>) -> CheckStep {
     }
     let (is_taken, taken) = (!taken.is_empty(), taken.join(", "));
     if agent.is_some() {
-        let says = format!("something has {taken}, probably the agent");
+        let says = format!("a process is using {taken}, probably the agent");
         return step(title, Mark::Unknown, is_taken.then_some(says));
     }
     let says = format!(
-        "another program has {taken}. If it is ferrolb's agent, give this command its --socket. Otherwise stop it, or give the agent other ports"
+        "another process is using {taken}. If it is ferrolb's agent, pass its --socket to this command. Otherwise stop the process, or \
+         configure other ports for the agent"
     );
     step(title, Mark::Fault, is_taken.then_some(says))
 }

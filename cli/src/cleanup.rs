@@ -50,7 +50,7 @@ pub(crate) struct CleanupArgs {
 pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     if !args.state.is_dir() {
         return Err(Error::Usage(format!(
-            "--state {}: there is no such folder. Give the node's --state folder: it holds the original sysctls, which cleanup restores",
+            "--state {}: no such directory. Pass the agent's --state directory, which stores the original sysctls for cleanup to restore",
             args.state.display()
         )));
     }
@@ -69,10 +69,10 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
         } else {
             remove(&config).await
         };
-        let unknown = |error| format!("what was removed is not known: {error}\n");
+        let unknown = |error| format!("cannot determine what was removed: {error}\n");
         let report = report(before, present(&config).await).unwrap_or_else(unknown);
         print(report.as_bytes())?;
-        let failed = |why| Error::Failed(format!("some things could not be removed: {why}"));
+        let failed = |why| Error::Failed(format!("cleanup is incomplete: {why}"));
         print(note.map_err(failed)?.as_bytes())
     })?;
     let file = args.state.join(DATAPATH_FILE);
@@ -89,7 +89,7 @@ type Inventory = Result<Vec<(String, usize)>, Error>;
 async fn present(config: &LinuxConfig) -> Inventory {
     let mut all = count_kernel_objects(config).await.map_err(Error::failed)?;
     let host = reply_path::interfaces().await.map_err(Error::failed)?;
-    let done = "removed addresses that were left on the LAN for a restart";
+    let done = "removed VIPs that were kept on the LAN for a restart";
     all.push((done.to_owned(), host.leftovers().count()));
     Ok(all)
 }
@@ -100,7 +100,7 @@ async fn leave(config: LinuxConfig) -> Result<String, String> {
     match leave_to_kube_proxy(config).await {
         Ok(0) => Ok(format!("{stay}\n")),
         Ok(open) => Ok(format!(
-            "{stay}. Firewall-mark servers stay for their open connections ({open}): run this again when those have ended\n"
+            "{stay}. Firewall-mark servers stay for their open connections ({open}): run this again after the connections close\n"
         )),
         Err(errors) => Err(Vec::from_iter(errors.iter().map(ToString::to_string)).join("; ")),
     }
@@ -116,8 +116,8 @@ async fn remove(config: &LinuxConfig) -> Result<String, String> {
         _ if !errors.is_empty() => Err(errors.join("; ")),
         true => Ok(exceptions(&kept_forwarding(config))),
         false => Ok(format!(
-            "no sysctl was restored, because {} has no record of one. If that is not the agent's --state folder, run this again with the \
-             right one\n",
+            "no sysctl was restored, because {} has no record of one. If that is not the agent's --state directory, run this again with \
+             the right one\n",
             config.state_dir.display()
         )),
     }
@@ -148,7 +148,7 @@ fn exceptions(kept: &[(&str, Vec<String>)]) -> String {
         .iter()
         .map(|(name, _)| format!("net.{}", name.replace('/', ".")));
     format!(
-        "all sysctls are as before, except for {}: containers have been attached since (interface {user}), and need forwarding. Run this \
+        "all sysctls are restored, except for {}: containers have been attached since (interface {user}), and need forwarding. Run this \
          again when their interfaces are gone\n",
         names.collect::<Vec<_>>().join(" and ")
     )

@@ -101,7 +101,7 @@ fn usable(text: &str) -> Result<IpAddr, String> {
         .ok_or("expected an IP address without a prefix or a port, for example 192.0.2.100")?;
     let range = format!("{ip}-{ip}").parse::<AddressRange>();
     range.map(|_| ip).map_err(|_| {
-        "no client can reach that: choose a free address of the members' LAN".to_owned()
+        "clients cannot reach this IP: choose an unused IP on the members' LAN".to_owned()
     })
 }
 

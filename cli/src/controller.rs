@@ -126,7 +126,10 @@ fn stopping() -> Result<watch::Receiver<bool>, Error> {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        info!(signal = name, "stopping; Services keep their addresses");
+        info!(
+            signal = name,
+            "stopping; Services keep their load-balancer IPs"
+        );
         tell.send_replace(true);
     });
     Ok(stop)
@@ -168,8 +171,8 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
         }
         None => {
             warn!(
-                "the controller does not run in a pod and POD_NAMESPACE is not set. So it does not learn which addresses belong to hosts on the \
-                 network, and no other controller may run beside it"
+                "the controller is not running in a pod and POD_NAMESPACE is not set, so it cannot detect IPs that other LAN hosts use. \
+                 Do not run a second controller"
             );
             None
         }

@@ -145,8 +145,7 @@ fn change(choice: &NodeChoice, drain: Option<&DrainArgs>) -> Result<(), Error> {
         (Some(node), _) => in_cluster(choice, node, drain),
         (None, Some(state)) => here(choice, state, drain),
         (None, None) => Err(Error::Usage(
-            "name a node of the cluster, or give the --state folder of the node on this machine"
-                .into(),
+            "name a cluster node, or pass the local agent's --state directory".into(),
         )),
     }
 }
@@ -164,7 +163,7 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
         // A running agent holds the state directory's lock. If that agent cannot be queried, it may still be announcing VIPs.
         if StateLock::take(state).is_err() {
             return Err(Error::Failed(format!(
-                "{error}. The node on this machine {} drained, but it is not known what it still announces",
+                "{error}. The node on this machine {} drained, but its remaining VIPs are unknown",
                 if drain { "is" } else { "is no longer" }
             )));
         }
@@ -184,7 +183,7 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
         } else if drain {
             let _ = orders::drain(state, false);
             return Err(Error::Failed(format!(
-                "the node behind {} does not notice it, so {} is not its --state folder. Nothing has changed",
+                "the agent at {} did not detect the request, so {} is not its --state directory. Nothing has changed",
                 socket.display(),
                 state.display()
             )));
@@ -193,9 +192,9 @@ fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(
         }
     }
     let Some(args) = args else {
-        return print(b"This node takes addresses again.\n");
+        return print(b"This node can announce VIPs again.\n");
     };
-    wait(args, "This node", "addresses", || {
+    wait(args, "This node", "VIPs", || {
         let status = status::node(socket)?;
         let own = status.services.iter().flat_map(|s| &s.addresses);
         let own = own.filter(|a| {
@@ -257,13 +256,13 @@ fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Resu
         )
     } else {
         format!(
-            "{node} takes addresses again, unless `ferrolb drain --state` drained it on the machine itself.\n"
+            "{node} can announce VIPs again, unless `ferrolb drain --state` drained it on the machine itself.\n"
         )
     };
     print(text.as_bytes())
 }
 
-/// Waits until `left` returns an empty set, and prints the progress. `what` names the items: addresses or Services.
+/// Waits until `left` returns an empty set, and prints the progress. `what` names the items: VIPs or Services.
 fn wait(
     args: &DrainArgs,
     node: &str,
@@ -290,8 +289,8 @@ fn wait(
                 named.push("and more");
             }
             return Err(Error::Failed(format!(
-                "{node} still announces {what} ({}), probably because no other node can: `ferrolb status{}` says why. It hands them over \
-                 as soon as another node can; this command waited for {} s",
+                "{node} still announces {what} ({}), probably because no other node can: `ferrolb status{}` shows why. The node hands \
+                 them over as soon as another node is eligible; this command waited for {} s",
                 named.join(", "),
                 if args.choice.control_plane {
                     " --control-plane"

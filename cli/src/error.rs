@@ -17,7 +17,8 @@ pub(crate) enum Error {
     Node(#[from] ferrolb_node::Error),
     /// The agent's status socket does not answer.
     #[error(
-        "no node answers on {path}: {source}; is `ferrolb node` running with this --socket, and are you root or in its group? (For a whole cluster, use --kubeconfig)",
+        "no agent responds on {path}: {source}; is `ferrolb node` running with this --socket, and are you root or in its group? (For a \
+         whole cluster, use --kubeconfig)",
         path = path.display()
     )]
     NoNode {
@@ -26,8 +27,8 @@ pub(crate) enum Error {
     },
     /// The agent accepts connections on its status socket but does not answer.
     #[error(
-        "the node on {path} is running, but it did not answer: it is very busy, or stopping; run the command again, and look at the node's log if \
-         this lasts",
+        "the agent on {path} is running, but it did not answer: it is overloaded or shutting down; retry, and check the agent's log if \
+         this persists",
         path = path.display()
     )]
     Busy { path: PathBuf },
@@ -35,13 +36,13 @@ pub(crate) enum Error {
     #[error("{server}: {why}")]
     ApiServer { server: String, why: String },
     /// `status --exit-code` found an unhealthy status.
-    #[error("there are problems: the status shows them")]
+    #[error("problems were found: see the status output")]
     NotWell,
     /// `ferrolb check` found a fault.
-    #[error("the check failed: the list says why, and what to do")]
+    #[error("the check failed: see the output for the cause and the fix")]
     Lacking,
     /// `explain` found a fault.
-    #[error("there is a fault: the explanation names it")]
+    #[error("a fault was found: see the explanation")]
     Fault,
     /// `explain` does not know the Service.
     #[error("{0}")]

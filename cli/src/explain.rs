@@ -136,7 +136,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
             Ok(control_plane::explain(&status, plane))
         } else {
             Err(Error::NoService(format!(
-                "`ferrolb control-plane` knows no Service: ask it about {}",
+                "`ferrolb control-plane` has no Services: specify its VIP {}",
                 plane.address
             )))
         };
@@ -256,7 +256,7 @@ fn absent(service: &str, names: &[String], problems: &[Problem]) -> String {
     match hiding.next() {
         None => format!("there is no Service {asked}: {advice}"),
         Some(first) => format!(
-            "no Service {asked} could be read: {advice} It may be in one of the parts that cannot be read. The first of {} is {first}",
+            "no Service {asked} could be read: {advice} The Service may be in an input that cannot be read. The first of {} is {first}",
             hiding.count() + 1
         ),
     }
@@ -282,7 +282,7 @@ fn text(explanation: &Explanation) -> String {
     };
     let around = Vec::from_iter(explanation.around.iter().filter(is_new).cloned());
     if !around.is_empty() {
-        text += "\nThese problems may have to do with it:\n";
+        text += "\nPossibly related problems:\n";
     }
     for finding in merge_problems(&around) {
         text += &format!("- {}\n", harmless(&finding.text));

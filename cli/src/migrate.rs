@@ -154,7 +154,7 @@ pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
             return Ok(());
         }
         if !args.yes {
-            return print(b"To remove it, stop kube-proxy and run: ferrolb migrate clean --yes\n");
+            return print(b"To remove these leftovers, stop kube-proxy and run: ferrolb migrate clean --yes\n");
         }
         if !args.force && !is_served_by_ferrolb().await {
             return Err(Error::failed(
@@ -168,7 +168,7 @@ pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
         }
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         Err(Error::Failed(format!(
-            "some of it could not be removed: {}. Is kube-proxy still running?",
+            "some leftovers could not be removed: {}. Is kube-proxy still running?",
             errors.join("; ")
         )))
     })
@@ -185,9 +185,9 @@ async fn is_served_by_ferrolb() -> bool {
 
 fn failed(error: KernelError) -> Error {
     match error {
-        KernelError::Permission { .. } => Error::Failed(
-            "no permission to read the rules of this kernel: run it as root".to_owned(),
-        ),
+        KernelError::Permission { .. } => {
+            Error::Failed("no permission to read the kernel's rules: run it as root".to_owned())
+        }
         error => Error::failed(error),
     }
 }
@@ -225,7 +225,7 @@ fn listed(found: &Leftovers) -> String {
     }
     for chain in &found.shared {
         line(format!(
-            "The {chain} stays, because rules of another program use it."
+            "The {chain} stays, because another component's rules use it."
         ));
     }
     text

@@ -20,7 +20,8 @@ use crate::error::Error;
 
 /// Appends advice on running the command in standalone mode (`--state`) to an error from [`api::connect`].
 pub(crate) fn by_state(error: Error) -> Error {
-    let instead = "run this on the node and name only its folder: --state /var/lib/ferrolb";
+    let instead =
+        "run this on the node and pass only its state directory: --state /var/lib/ferrolb";
     api::without_cluster(error, instead)
 }
 
@@ -30,7 +31,7 @@ pub(crate) fn check_state(state: &Path) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Usage(format!(
-        "no node has ever run with --state {}: give the folder of the node on this machine",
+        "no agent has ever run with --state {}: pass the local agent's state directory",
         state.display()
     )))
 }

@@ -144,7 +144,7 @@ fn run(
     let plan = Plan::of(&loads()?);
     print(plan.table().as_bytes())?;
     if plan.moves == 0 {
-        return print(b"They are spread evenly.\n");
+        return print(b"The VIPs are spread evenly.\n");
     }
     if !args.yes {
         let text = format!(
@@ -190,7 +190,7 @@ fn wait(
         }
         plan = now;
     }
-    print(b"They are spread evenly now.\n")
+    print(b"The VIPs are spread evenly now.\n")
 }
 
 /// The moves needed to spread the VIPs evenly.

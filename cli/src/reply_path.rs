@@ -170,7 +170,7 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
         finding,
         fails_strict_rp_filter: needs_mark,
         cure: Some(format!(
-            "On each node that may announce the address, run `{commands}`{}, and put the same into its network configuration",
+            "On each node that may announce the VIP, run `{commands}`{}, and put the same into its network configuration",
             if via.contains(ROUTER) {
                 format!(
                     " with the address of the router on {} as {ROUTER}",
@@ -196,7 +196,7 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
             let only = if needs_mark {
                 "with their mark. rp_filter and endpoints on the node itself need one without it"
             } else {
-                "for that source. They are lost unless there is one for the addresses of pods too"
+                "for that source. The replies are lost unless pod IPs also have a route"
             };
             let finding = format!("{replies} have a route, but only {only}");
             return ill(Mark::Warning, finding, clients_route);

@@ -51,7 +51,7 @@ pub(crate) fn rotate(args: &RotateKeyArgs) -> Result<(), Error> {
     let key: [u8; 32] = random().map_err(Error::failed)?;
     let runtime = api::runtime()?;
     let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone());
-    let instead = "replace the key file on one node after the other";
+    let instead = "replace the key file on one node at a time";
     let unreached = |error| api::without_cluster(error, instead);
     let connection = runtime.block_on(connection).map_err(unreached)?;
     let secrets = Api::<Secret>::namespaced(connection.client.clone(), &args.namespace);

@@ -45,7 +45,7 @@ fn the_levels_follow_a_file_that_comes_has_a_mistake_and_goes() {
     std::fs::write(&levels, "trace\n").unwrap();
     next(r#""level":"TRACE""#);
     std::fs::write(&levels, "verbose").unwrap();
-    assert_eq!(next("stay as they are")["level"], "WARN");
+    assert_eq!(next("are unchanged")["level"], "WARN");
     std::fs::remove_file(&levels).unwrap();
     let usual = next("have changed")["fields"]["levels"].to_string();
     assert!(

@@ -7,7 +7,7 @@ use ferrolb_node::internal::status::{Health, NodeStatus};
 use crate::error::Error;
 use crate::steps::{CheckStep, Mark, step};
 
-const TITLE: &str = "the agent, its members and its Services are well";
+const TITLE: &str = "the agent, its members and its Services are healthy";
 /// The maximum number of agent problems that `ferrolb check` lists. `ferrolb status` shows the rest.
 const MAX_FINDINGS: usize = 5;
 
@@ -16,7 +16,10 @@ pub(super) fn check(asked: &Result<NodeStatus, Error>) -> Vec<CheckStep> {
     let mut all = match asked {
         Ok(status) => findings(status),
         Err(Error::NoNode { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
-            vec![(Mark::Unknown, "only root and its group may ask".to_owned())]
+            vec![(
+                Mark::Unknown,
+                "only root and the socket's group can query the agent".to_owned(),
+            )]
         }
         Err(Error::NoNode { path, .. }) if has_crashed(asked) => {
             let says = format!("the agent has crashed: start it again, or remove {path:?}");

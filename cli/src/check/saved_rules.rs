@@ -33,7 +33,7 @@ pub(super) fn check(etc: &Path) -> Option<CheckStep> {
     let all = SAVED.iter().flat_map(|name| files(etc.join(name)));
     let (file, table) = all.filter(|path| path.is_file()).find_map(with_table)?;
     let says = format!(
-        "{} holds the table {table}, so nft will load none of its rules at boot. Delete that table from the file",
+        "{} contains the table {table}, so nft will load none of its rules at boot. Delete that table from the file",
         file.display()
     );
     Some(step("the saved firewall loads", Mark::Warning, Some(says)))

@@ -53,7 +53,7 @@ pub(super) fn manifest(
             .and_then(Path::to_str);
         let path = path.ok_or_else(|| {
             Error::Usage(format!(
-                "a pod cannot mount that {option}: give an absolute path, in a folder of its own"
+                "a pod cannot mount that {option}: give an absolute path, in a directory of its own"
             ))
         })?;
         if !volumes

@@ -19,7 +19,10 @@ use crate::ui::site::Site;
 pub(super) async fn show(site: std::sync::Arc<Site>, port: u16, api: Connection, scope: Scope) {
     let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let (_port, url) = bind(|| site.open(at), &format!("--ui-port {port}"), "page").await;
-    info!(url, "the page is served; `kubectl port-forward` reaches it");
+    info!(
+        url,
+        "the web UI is served; use `kubectl port-forward` to reach it"
+    );
     let look = || async { page_json(&gather(&api, &scope).await?, Health::of_cluster) };
     site.follow(look).await;
 }

@@ -82,7 +82,7 @@ async fn sync(
             (true, false) => drop(api.delete(&name, &DeleteParams::default()).await?),
             (false, true) => {
                 warn!(
-                    "{kind} {namespace}/{name} exists already and stays as it is: give the pool in --pools (Helm: pools) another name"
+                    "{kind} {namespace}/{name} already exists and is left unchanged: give the pool in --pools (Helm: pools) another name"
                 );
                 taken.push(name);
             }

@@ -12,7 +12,7 @@ use tracing::warn;
 /// The pause between two attempts to open the metrics or web UI port.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(super) const UNREADY: &str = "the Lease of the controllers could not be read yet: see the log";
+pub(super) const UNREADY: &str = "the controller Lease could not be read yet: see the log";
 
 /// Serves health checks and metrics forever. `ready` is whether this controller leads or could take over; `None` means always ready.
 /// If another controller on this host has the port, that controller answers until it exits.

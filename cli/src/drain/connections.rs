@@ -26,7 +26,7 @@ pub(super) async fn in_cluster(
     let count = answer.and_then(|text| {
         text.trim()
             .parse()
-            .map_err(|_| "its answer is no number".to_owned())
+            .map_err(|_| "the agent's response is not a number".to_owned())
     });
     count.map_err(|why| {
         Error::Failed(format!(
@@ -63,15 +63,15 @@ pub(super) fn report(
     let mut shown = String::new();
     loop {
         let text = match count() {
-            Ok(0) => return print(b"No connection of its former addresses passes it.\n"),
+            Ok(0) => return print(b"No connections to its former VIPs pass through the node.\n"),
             Ok(1) => {
-                "1 connection still passes the node, and ends if it is switched off".to_owned()
+                "1 connection still passes through the node, and will break if the node is powered off".to_owned()
             }
             Ok(count) => {
-                format!("{count} connections still pass the node, and end if it is switched off")
+                format!("{count} connections still pass through the node, and will break if the node is powered off")
             }
             Err(error) => format!(
-                "It is not known how many connections still pass the node: {}",
+                "The number of connections that still pass through the node is unknown: {}",
                 harmless(&error.to_string())
             ),
         };
@@ -79,7 +79,7 @@ pub(super) fn report(
             None => return print(format!("{text}.\nAdd --wait to wait for them.\n").as_bytes()),
             Some(at) if Instant::now() >= at => {
                 return Err(Error::Failed(format!(
-                    "{text}. A greater --timeout waits longer"
+                    "{text}. Increase --timeout to wait longer"
                 )));
             }
             Some(_) => {}

@@ -42,27 +42,27 @@ pub(super) struct Answer {
 pub(super) enum AskError {
     /// No agent pod was found behind the agents' headless Service.
     #[error(
-        "no pod of an agent is known: name the headless Service of the agents with --agents-service, or run `ferrolb explain` on a node"
+        "no agent pod was found: name the agents' headless Service with --agents-service, or run `ferrolb explain` on a node"
     )]
     NoAgents,
     /// The agent pods could not be listed.
-    #[error("the pods of the agents are not known: {0}")]
+    #[error("cannot list the agent pods: {0}")]
     Unlisted(Refusal),
     /// The user has no RBAC permission for `pods/exec`.
     #[error(
-        "you may not ask the nodes: that needs the right to get and create pods/exec in namespace {namespace}. Without it, run `ferrolb \
-         explain` on a node (the API server says: {said})"
+        "querying the nodes requires RBAC permission to get and create pods/exec in namespace {namespace}. Alternatively, run `ferrolb \
+         explain` on a node (API server error: {said})"
     )]
     Forbidden { namespace: String, said: String },
     /// The agent has exited, but its node is reachable.
-    #[error("the agent does not run: {said}")]
+    #[error("the agent is not running: {said}")]
     Down {
         /// The last line of the agent's log.
         said: String,
     },
     /// The agent's pod cannot run a command, and it is not ready either.
     #[error(
-        "the agent is not ready: `kubectl -n {namespace} get pods -o wide` shows its pod, and `kubectl describe` why"
+        "the agent is not ready: `kubectl -n {namespace} get pods -o wide` shows its pod, and `kubectl describe` shows why"
     )]
     Unready { namespace: String },
     /// The API server cannot run a command in a pod that is ready.
@@ -71,17 +71,17 @@ pub(super) enum AskError {
     )]
     Unreached { why: String },
     /// The query to the node timed out.
-    #[error("no answer in time: the node or its network is slow or down")]
+    #[error("the query timed out: the node or its network is slow or down")]
     Late,
     /// The overall timeout expired before this node was queried.
-    #[error("not asked, because the others took too long: run `ferrolb explain` on the node")]
+    #[error("not queried, because other nodes took too long: run `ferrolb explain` on the node")]
     NoTurn,
     /// `ferrolb explain` in the agent's pod printed no explanation.
     #[error("the agent gave no explanation: see its log")]
     Failed { why: String },
     /// The agent's output is not in the format that this version expects.
     #[error(
-        "the answer cannot be read: the agent may have another version. Run `ferrolb explain` on the node"
+        "the response cannot be read: the agent may run a different version. Run `ferrolb explain` on the node"
     )]
     Unreadable,
 }

@@ -77,7 +77,7 @@ pub(super) async fn all(
             // A user who may not exec into one agent pod may not exec into the others.
             Some(Ok(Err((_, why @ AskError::Forbidden { .. })))) => return Err(why),
             Some(Ok(Err((node, why)))) => answers.push(why.of(&node)),
-            Some(Err(error)) => tracing::debug!("a question ended early: {error}"),
+            Some(Err(error)) => tracing::debug!("a node query ended early: {error}"),
             None => break,
         }
     }
@@ -110,10 +110,10 @@ pub(crate) async fn run_on_node(
         Ok(output) if output.code == Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into()),
         Ok(output) => Err(complaint(&output.stderr)),
         Err(AskError::NoAgents) => {
-            Err("its agent's pod is not known: check --agents-service".into())
+            Err("the node's agent pod was not found: check --agents-service".into())
         }
         Err(AskError::Forbidden { namespace, .. }) => Err(format!(
-            "asking needs the right to get and create pods/exec in namespace {namespace}"
+            "querying the agent requires RBAC permission to get and create pods/exec in namespace {namespace}"
         )),
         Err(other) => Err(other.to_string()),
     }
@@ -134,7 +134,7 @@ async fn list(
             return Err(AskError::Unlisted(refusal(&error, right)));
         }
         Err(_) => {
-            let why = "it takes too long".to_owned();
+            let why = "the request timed out".to_owned();
             return Err(AskError::Unlisted(Refusal::Unanswered { why }));
         }
     };

@@ -267,7 +267,7 @@ fn evidence(service: &ServiceStatus, stage: Stage) -> (Mark, String) {
             let by = addresses.filter_map(|a| Some(format!("{} {}", a.ip, a.announcers()?)));
             let by: Vec<String> = by.collect();
             if by.is_empty() {
-                (false, "no node is known to announce it".to_owned())
+                (false, "no node is known to announce the VIP".to_owned())
             } else {
                 (by.len() == service.addresses.len(), by.join(", "))
             }

@@ -122,9 +122,9 @@ async fn check_routes(
         .collect();
     if announced.is_empty() {
         let says = if service.addresses.iter().any(|a| a.node.is_none()) {
-            "not checked for an address that no node announces on layer 2".to_owned()
+            "not checked for a VIP that no node announces on layer 2".to_owned()
         } else {
-            "only that node knows: run this command there, without --kubeconfig".to_owned()
+            "only that node can check this: run this command there, without --kubeconfig".to_owned()
         };
         return Vec::from_iter(client.map(|_| reverse_path(Mark::Unknown, says)));
     }
@@ -178,7 +178,10 @@ async fn taken(
         let (mark, says) = match (is_dropped, &way.cure) {
             // One interface that accepts the packets is enough, because the client is behind only one.
             (Ok(false), _) => {
-                return reverse_path(Mark::Good, format!("rp_filter lets them in on {interface}"));
+                return reverse_path(
+                    Mark::Good,
+                    format!("rp_filter accepts the packets on {interface}"),
+                );
             }
             (Ok(true), Some(_)) => (Mark::Fault, format!("{drops}. The cause: {}", way.says())),
             (Ok(true), None) => (
@@ -218,7 +221,7 @@ pub(super) fn ways_there(
 }
 
 fn quote_routes(answers: &[Answer], client: Option<IpAddr>) -> Vec<CheckStep> {
-    let unsaid = || reverse_path(Mark::Unknown, "that node did not say".to_owned());
+    let unsaid = || reverse_path(Mark::Unknown, "that node reported no result".to_owned());
     let taken = client.map(|_| quote(answers, REVERSE_PATH, WORST_FIRST).unwrap_or_else(unsaid));
     let replies = quote(answers, reply_path::TITLE, DOUBTS)
         .or_else(|| quote(answers, reply_path::TITLE, WORST_FIRST));

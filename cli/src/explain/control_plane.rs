@@ -22,9 +22,8 @@ pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explan
         (Some(holder), None) => (Mark::Good, format!("{holder} has {address}")),
         (None, None) => (
             Mark::Fault,
-            problem(&[kinds::NO_KEY, kinds::CANNOT_HOLD]).unwrap_or_else(|| {
-                format!("no member has {address} yet: ask again in a few seconds")
-            }),
+            problem(&[kinds::NO_KEY, kinds::CANNOT_HOLD])
+                .unwrap_or_else(|| format!("no member owns {address} yet: retry in a few seconds")),
         ),
     };
     let ready = match holder.and_then(|holder| plane.api_servers.get_key_value(holder)) {
@@ -32,12 +31,12 @@ pub(super) fn explain(status: &NodeStatus, plane: &ControlPlaneStatus) -> Explan
         Some((_, ApiServerState::Ready)) => (Mark::Good, String::new()),
         Some((_, ApiServerState::Listening)) => (
             Mark::Unknown,
-            "it answers, but tells that only to clients with credentials: give that member a --probe-kubeconfig".to_owned(),
+            "the API server responds, but reports readiness only to authenticated clients: give that member a --probe-kubeconfig".to_owned(),
         ),
         Some((holder, state)) => (
             Mark::Fault,
             format!(
-                "the API server of {holder} is {state:?}, and no other has been better: check the API servers and etcd"
+                "the API server of {holder} is {state:?}, and no other member's has been healthier: check the API servers and etcd"
             ),
         ),
     };

@@ -28,7 +28,7 @@ pub(super) fn of_node(
         if !one.excluded.is_empty() {
             says += &format!("; as seen on {}, {}", one.interface, one.exclusions());
             if !one.targets.is_empty() {
-                says += ", so those endpoints get no clients from outside";
+                says += ", so those endpoints get no external traffic";
             }
             mark = Mark::Warning;
         }
@@ -49,7 +49,7 @@ pub(super) fn of_node(
         .join(". "),
     };
     let says = match mark {
-        Mark::Warning => format!("direct forwarding leaves out some nodes. {says}"),
+        Mark::Warning => format!("direct forwarding excludes some nodes. {says}"),
         _ => says,
     };
     Some(CheckStep {
@@ -67,7 +67,7 @@ fn way(one: &DirectStatus, client: Option<IpAddr>, port: Option<u16>) -> String 
     let (owners, interface) = (owners(&one.targets), &one.interface);
     if owners.is_empty() {
         return format!(
-            "there are no targets on {interface} that could carry it, so the announcing node chooses the endpoint"
+            "there are no targets on {interface} that could carry the traffic, so the announcing node chooses the endpoint"
         );
     }
     let port = port.filter(|_| !one.by_address);

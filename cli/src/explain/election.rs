@@ -70,9 +70,9 @@ fn step(service: &ServiceStatus, says: String) -> CheckStep {
 
 fn why(reason: Reason) -> String {
     let text = match reason {
-        Reason::AddressOwned => "the address belongs to somebody else",
-        Reason::AddressUnchecked => "the network is still being asked who has the address",
-        Reason::NoAdvertisement => "no L2Advertisement covers the address",
+        Reason::AddressOwned => "the IP belongs to another host",
+        Reason::AddressUnchecked => "the check for an IP conflict is still running",
+        Reason::NoAdvertisement => "no L2Advertisement covers the VIP",
         Reason::NodeNotSelected => "the L2Advertisements select other nodes",
         Reason::NodeExcluded => {
             "of the label exclude-from-external-load-balancers, and it runs without --ignore-exclude-lb"
@@ -80,9 +80,9 @@ fn why(reason: Reason) -> String {
         Reason::NetworkUnavailable => "of the condition NetworkUnavailable",
         Reason::NodeLeaving => "the Node is being deleted or is out of service",
         Reason::NoLocalEndpoint => "the traffic policy is Local and no ready endpoint runs there",
-        Reason::NotProgrammed => "the address is not in the kernel yet",
+        Reason::NotProgrammed => "the VIP is not programmed in the kernel yet",
         Reason::NoInterface => "no suitable interface is up",
-        Reason::MemberUnheard => "a member that cannot be heard announces it",
+        Reason::MemberUnheard => "an unreachable member announces the VIP",
         other => return format!("of {other}"),
     };
     format!("{text} ({reason})")

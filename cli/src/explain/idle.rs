@@ -36,7 +36,7 @@ fn of_conntrack(sysctl: &str) -> CheckStep {
         title: IDLE,
         mark,
         says: format!(
-            "conntrack forgets them after {time}. To keep them, send keepalives more often, or raise conntrack.tcpEstablishedTimeout \
+            "conntrack expires them after {time}. To keep them, send keepalives more often, or raise conntrack.tcpEstablishedTimeout \
              (--conntrack-tcp-timeout-established)"
         ),
     }
@@ -46,7 +46,7 @@ async fn of_ipvs() -> CheckStep {
     let (mark, time) = match ipvs_tcp_timeout().await {
         Ok(seconds) => (Mark::Good, format!("{seconds} s")),
         Err(error) => {
-            tracing::debug!("the timeouts of IPVS are not known: {error}");
+            tracing::debug!("cannot read the IPVS timeouts: {error}");
             (
                 Mark::Unknown,
                 "a time that only root can read, by default 24 hours".to_owned(),
@@ -57,7 +57,7 @@ async fn of_ipvs() -> CheckStep {
         title: IDLE,
         mark,
         says: format!(
-            "IPVS forgets them after {time}, and resets them at their next packet. To keep them, send keepalives more often, or raise \
+            "IPVS expires them after {time}, and resets them at their next packet. To keep them, send keepalives more often, or raise \
              ipvs.tcpTimeout (--ipvs-tcp-timeout)"
         ),
     }

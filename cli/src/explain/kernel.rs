@@ -83,7 +83,10 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     // A failed step is shown without its title, so the causes come first and the count of good nodes last.
     let (count, rest) = match mark {
         Mark::Good | Mark::Unknown => (count, None),
-        _ => (None, count.map(|on| format!("It is in the kernel {on}"))),
+        _ => (
+            None,
+            count.map(|on| format!("The Service is programmed {on}")),
+        ),
     };
     let says = Vec::from_iter(count.into_iter().chain(named).chain(more).chain(rest));
     let says = says.join(". ");

@@ -28,7 +28,7 @@ pub(super) fn of_node(service: &ServiceStatus, problems: &[Problem]) -> Option<C
         title: LEFT_OUT,
         mark: Mark::Warning,
         says: format!(
-            "new connections leave out {}, which this node does not reach. They go to the other endpoints",
+            "new connections exclude {}, which this node cannot reach, and go to the other endpoints",
             all.join("; ")
         ),
     })

@@ -67,8 +67,8 @@ pub(super) async fn forwarding(service: &ServiceStatus) -> Option<CheckStep> {
     let off = Vec::from_iter(host.iter().filter(is_off).map(|link| link.name.as_str()));
     let (first, all) = (off.first()?, names(&off));
     let says = format!(
-        "IPv4 forwarding is off on {all}. If requests or answers of the Service arrive there, turn it on, as with \
-         `sysctl net/ipv4/conf/{first}/forwarding=1`"
+        "IPv4 forwarding is off on {all}. If the Service's requests or replies arrive there, enable forwarding, for example with `sysctl \
+         net/ipv4/conf/{first}/forwarding=1`"
     );
     let (title, mark) = (FORWARDS, Mark::Warning);
     Some(CheckStep { title, mark, says })

@@ -34,11 +34,12 @@ fn warning(
     match subnet {
         None if !is_routed && !address.interfaces.is_empty() => Some(format!(
             "{ip} is in no subnet of the node that announces it, so clients reach it only by a route to this LAN: add that route, or \
-             give the pool addresses of the nodes' subnet"
+             give the pool IPs from the nodes' subnet"
         )),
         Some(net) if is_only_routed && client.is_none_or(|client| net.contains(&client)) => {
             Some(format!(
-                "only BGP announces {ip}, but clients in its subnet {net} ask no router for it: add an L2Advertisement for its pool"
+                "only BGP announces {ip}, but clients in its subnet {net} do not use a router to reach it: add an L2Advertisement for \
+                 its pool"
             ))
         }
         _ => None,

@@ -129,7 +129,7 @@ fn a_service_that_may_be_in_an_unreadable_part_is_not_called_absent() {
         ),
         (
             Some(unreadable.so(Consequence::Unused)),
-            "no Service \"default/wep\" could be read: did you mean default/web? It may be in one of the parts that cannot be read. \
+            "no Service \"default/wep\" could be read: did you mean default/web? The Service may be in an input that cannot be read. \
              The first of 1 is a.yaml:3: this is not valid YAML: found a tab; nothing in it is used",
         ),
     ] {
@@ -167,7 +167,7 @@ FAULT  why, and what to do
   ?    it has endpoints
   ?    it gets everything that it asks for
 
-These problems may have to do with it:
+Possibly related problems:
 ";
     assert!(text.starts_with(expected), "{text}");
     let found = ["web", "other", "lan", "dmz"].map(|n| text.contains(&format!("{n} is wrong")));

@@ -35,12 +35,9 @@ pub(super) fn follow(file: PathBuf, set: impl Fn(EnvFilter) + Send + 'static) {
             Ok(filter) => {
                 let levels = filter.to_string();
                 set(filter);
-                info!(levels, "the levels of the log have changed");
+                info!(levels, "the log levels have changed");
             }
-            Err(why) => warn!(
-                "{}: {why}; the levels of the log stay as they are",
-                file.display()
-            ),
+            Err(why) => warn!("{}: {why}; the log levels are unchanged", file.display()),
         }
         known = text;
     };

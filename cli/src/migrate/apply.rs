@@ -185,8 +185,8 @@ async fn run(
         .iter()
         .any(|step| matches!(step.goal, Goal::Session(..)))
     {
-        let says = "with BGP, MetalLB's speakers change node by node. Routes move meanwhile, which can reset the \
-                    connections that come through the router, so choose a quiet hour";
+        let says = "with BGP, MetalLB's speakers are switched node by node. The route changes can reset connections that come through \
+         the router, so use a maintenance window";
         findings.push(finding(Mark::Warning, says.to_owned()));
     }
     findings.retain(|step| step.mark != Mark::Good);
@@ -211,7 +211,7 @@ async fn run(
     say(match (steps.is_empty(), remaining.is_empty()) {
         (true, true) => "There is nothing to change.",
         (false, true) => success,
-        (_, false) => "This command has done all that it can. What remains:",
+        (_, false) => "All automatic steps are done. Remaining manual steps:",
     })?;
     remaining
         .iter()
@@ -243,14 +243,15 @@ async fn carry_out(cluster: &Cluster<'_>, steps: &[Step]) -> Result<(), Error> {
             continue;
         };
         if let Some(way_back) = &step.way_back {
-            say(&format!("That failed. {}", way_back.title))?;
+            say(&format!("The step failed. {}", way_back.title))?;
             why += &match cluster.take(way_back).await {
-                Ok(()) => ". The step was taken back".to_owned(),
-                Err(more) => format!(". Taking the step back failed too: {more}"),
+                Ok(()) => ". The step was rolled back".to_owned(),
+                Err(more) => format!(". Rolling back the step also failed: {more}"),
             };
         }
         return Err(Error::Failed(format!(
-            "step {number} failed: {why}. Earlier steps stay: `ferrolb migrate apply` and `ferrolb migrate undo` both go on from here"
+            "step {number} failed: {why}. Earlier steps remain applied: `ferrolb migrate apply` and `ferrolb migrate undo` can both \
+             resume from here"
         )));
     }
     Ok(())

@@ -160,8 +160,9 @@ impl<'a> Cluster<'a> {
                 .chain(arguments.iter().map(String::as_str)),
         );
         let found = serde_json::from_str::<Inspection>(&self.run(node, &arguments).await?);
-        let found =
-            found.map_err(|error| format!("node {node}: its answer cannot be read: {error}"))?;
+        let found = found.map_err(|error| {
+            format!("node {node}: the agent's response cannot be read: {error}")
+        })?;
         match &found.unready {
             Some(why) => Err(format!("node {node}: {why}")),
             None => Ok(found),
@@ -190,7 +191,7 @@ impl<'a> Cluster<'a> {
         found.knows_server |= !found.reachable.is_empty();
         if !found.follows_record {
             return Err(format!(
-                "node {node}: its agent is of an earlier version: upgrade the image"
+                "node {node}: its agent runs an earlier version: upgrade the image"
             ));
         }
         if !found.faults.is_empty() {
@@ -308,7 +309,7 @@ impl<'a> Cluster<'a> {
         let found = self.inspect(node, &[]).await?;
         if found.announces != (side == Side::Ferrolb) {
             return Err(format!(
-                "node {node}: its agent has not followed, or MetalLB's DaemonSet was changed back"
+                "node {node}: its agent has not applied the change, or MetalLB's DaemonSet was changed back"
             ));
         }
         Ok(found)
@@ -323,7 +324,7 @@ impl<'a> Cluster<'a> {
             let object =
                 object.map_err(|error| refusal(&error, &format!("get {before}")).to_string())?;
             let now = workload::read(before.kind, &object)
-                .ok_or(format!("{before} runs another program now"))?;
+                .ok_or(format!("{before} runs a different binary now"))?;
             // After an uninstall, a missing agent does not mean that its node is down.
             let excused = if now.kind == "DaemonSet" && self.has_agents {
                 self.absent.len() as u64

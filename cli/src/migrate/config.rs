@@ -77,7 +77,8 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
         ))),
         (_, 0) => Ok(()),
         (_, n) => Err(Error::Failed(format!(
-            "{n} of the pools or peers have mistakes, and what cannot be read is left out: correct them, or add objects for them by hand"
+            "{n} of the pools or peers have errors, and the unreadable parts were skipped: correct the errors, or add the objects \
+             manually"
         ))),
     }
 }
@@ -91,7 +92,7 @@ fn objects(config: &LegacyConfig) -> Result<String, Error> {
         let name = unused(&valid(old), &names);
         if name != old {
             notes += &format!(
-                "# Pool {} is called {name} now: change the annotation metallb.io/address-pool of Services that ask for it.\n",
+                "# Pool {} is called {name} now: change the annotation metallb.io/address-pool of Services that request it.\n",
                 quoted(old)
             );
         }

@@ -87,7 +87,7 @@ async fn finish(args: &FinishArgs) -> Result<(), Error> {
             .map_err(advice)?;
     }
     say(&format!(
-        "Removed. To go back, run `kubectl apply -f {file}`, and then `ferrolb migrate undo`."
+        "Removed. To roll back, run `kubectl apply -f {file}`, and then `ferrolb migrate undo`."
     ))
 }
 

@@ -97,7 +97,7 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
                 .session
                 .last_error
                 .as_deref()
-                .unwrap_or("it has not answered");
+                .unwrap_or("the peer has not responded");
             format!("no session with BGPPeer {}: {why}", peer.name)
         }),
         unannounced: unannounced.map(|s| format!("Service {}: {}", s.key, s.message)),

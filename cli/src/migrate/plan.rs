@@ -284,10 +284,9 @@ fn by_node(
         }));
     }
     steps.push(match to {
-        Side::Ferrolb => for_sets(
-            format!("Keep {what} without pods, for the way back"),
-            &|set| restrict(set, label, false),
-        ),
+        Side::Ferrolb => for_sets(format!("Keep {what} without pods, for rollback"), &|set| {
+            restrict(set, label, false)
+        }),
         Side::Others => for_sets(format!("Let {what} run on all nodes"), &|set| {
             restore(set, label, false)
         }),
@@ -305,7 +304,7 @@ fn run_speakers(sets: &[Workload], is_shared: bool) -> Vec<Change> {
 fn announce(to: Side, sets: &[Workload]) -> Step {
     reversible(to, |side| {
         let title = match side {
-            Side::Ferrolb => "Announce MetalLB's addresses too",
+            Side::Ferrolb => "Announce MetalLB's VIPs too",
             Side::Others => "Leave the announcements to MetalLB",
         };
         step(
@@ -369,7 +368,7 @@ fn controller(to: Side, workload: &Workload) -> Step {
         json!({"replicas": replicas, "template": placement(workload, STOPPED_LABEL, to == Side::Ferrolb)}),
     );
     step(
-        format!("{verb} {workload}, so that {who} assigns the addresses"),
+        format!("{verb} {workload}, so that {who} assigns the load-balancer IPs"),
         vec![scale],
         Goal::Workloads(vec![workload.clone()]),
     )

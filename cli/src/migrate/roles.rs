@@ -206,7 +206,7 @@ impl<'a> Planner<'a> {
             self.migration.steps.extend([
                 step("Wait until the new IPs are assigned", Vec::new(), assigned),
                 step(
-                    "Wait until they are announced",
+                    "Wait until the new IPs are announced",
                     Vec::new(),
                     Goal::Announcements(Side::Ferrolb),
                 ),

@@ -99,7 +99,7 @@ fn each_way_back_has_its_mark_and_its_cure() {
             "`ip route add 198.51.100.7 via ROUTER dev eth1`",
         ),
         (1, isolated, Mark::Unknown, "no default route"),
-        (1, only_by_rule, Mark::Warning, "addresses of pods"),
+        (1, only_by_rule, Mark::Warning, "pod IPs"),
     ] {
         let way = advise(&host, &[host.get(arrival).unwrap()], &lookup);
         assert_eq!(way.mark, mark, "{way:?}");

@@ -115,14 +115,14 @@ pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
             socket.display()
         )),
         () if socket == Path::new(DEFAULT_SOCKET) && !socket.exists() && of_control_plane.exists() => {
-            Error::Failed("no node runs on this machine, but `ferrolb control-plane` does: add --control-plane to ask that".to_owned())
+            Error::Failed("no agent runs on this machine, but `ferrolb control-plane` does: add --control-plane to query it".to_owned())
         }
         () => Error::NoNode { path: path(), source },
     })?;
     let text = read(stream).map_err(|_| Error::Busy { path: path() })?;
     serde_json::from_str(&text).map_err(|e| {
         Error::Failed(format!(
-            "the node's answer cannot be read ({e}); do the node and this program have the same version?"
+            "the agent's response cannot be read ({e}); are the agent and this binary the same version?"
         ))
     })
 }
@@ -137,7 +137,7 @@ pub(crate) fn kept_connections(socket: &Path) -> Result<usize, Error> {
         }
     }
     Err(Error::Failed(
-        "the node still announces an address, or is still counting: drain it, and ask again".into(),
+        "the node still announces a VIP, or is still counting connections: drain the node and retry".into(),
     ))
 }
 

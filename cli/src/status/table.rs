@@ -128,7 +128,7 @@ pub(crate) fn render_cluster(status: &ClusterStatus, wide: bool) -> String {
     {
         let heard = heard_seconds_ago.map_or_else(none, |s| format!("{} ago", age(s)));
         let version = version.clone().unwrap_or_else(none);
-        let line = format!("Controller {name} (ferrolb {version}), heard {heard}");
+        let line = format!("Controller {name} (ferrolb {version}), last seen {heard}");
         text.push_str(&format!("\n{}\n", harmless(&line)));
     }
     let health = Health::of_cluster(status);

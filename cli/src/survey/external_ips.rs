@@ -49,16 +49,16 @@ pub(super) fn check(survey: &Survey, is_proxy: bool) -> CheckStep {
         (_, true) => (
             Mark::Warning,
             format!(
-                "in ipvs mode without strictARP, kube-proxy answers ARP for {named} on every node. ferrolb announces each from one node, if \
-                 it is on a subnet of the nodes or in an advertised pool, and nobody else has it. Put any other into such a pool, unless a \
-                 router sends it to a node. Afterwards, `ferrolb explain` says who answers"
+                "in ipvs mode without strictARP, kube-proxy answers ARP for {named} on every node. ferrolb announces each from one node, \
+                 if it is on a subnet of the nodes or in an advertised pool, and no other host uses it. Add any other external IP to \
+                 such a pool, unless it is routed to a node. Afterwards, `ferrolb explain` shows which node answers"
             ),
         ),
         (_, false) => (
             Mark::Warning,
             format!(
-                "with strictARP, nobody answers ARP for {named}: ferrolb announces no externalIPs beside another proxy. Unless a router \
-                 sends them to a node, use Services of type LoadBalancer instead"
+                "with strictARP, nobody answers ARP for {named}: ferrolb announces no externalIPs alongside another proxy. Unless a \
+                 router sends them to a node, use Services of type LoadBalancer instead"
             ),
         ),
     };

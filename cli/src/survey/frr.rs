@@ -48,7 +48,7 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
     let says = survey.without_peer.as_ref().filter(|_| sends_both).map(|(address, peer)| {
         format!(
             "MetalLB may send {address} to the BGPPeer {peer}, which has the other IP family, and ferrolb would not: add a peer of that \
-             family, or set dualStackAddressFamily in this one, which needs the definitions of MetalLB 0.15 or of `ferrolb crds`"
+             family, or set dualStackAddressFamily in this one, which needs the CRDs from MetalLB 0.15 or from `ferrolb crds`"
         )
     });
     let mark = if survey.has_l2_advertisement {

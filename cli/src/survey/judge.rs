@@ -36,7 +36,7 @@ fn running_kube_proxy(survey: &Survey) -> Option<String> {
 fn replacement(survey: &Survey) -> [CheckStep; 2] {
     let comeback = survey.distribution.comeback();
     [
-        step("kube-proxy stays away", Mark::Warning, comeback),
+        step("kube-proxy stays disabled", Mark::Warning, comeback),
         settings::check(survey),
     ]
 }
@@ -154,7 +154,7 @@ fn changed_services(survey: &Survey, class: Option<&str>) -> [CheckStep; 2] {
     [
         warning("all Services keep their load-balancer IPs", &changed),
         warning(
-            "ferrolb follows the Services' annotations",
+            "ferrolb supports the Services' annotations",
             &survey.ignored_annotations,
         ),
     ]
@@ -178,9 +178,9 @@ fn record(survey: &Survey) -> CheckStep {
 fn definitions(survey: &Survey, mark: Mark) -> CheckStep {
     let missing = survey.undefined.join(", ");
     let fault = (!missing.is_empty()).then(|| {
-        format!("the cluster lacks {missing}: install the chart, or apply those from the output of `ferrolb crds`")
+        format!("the cluster is missing {missing}: install the chart, or apply these CRDs from the output of `ferrolb crds`")
     });
-    step("the definitions are installed", mark, fault)
+    step("the CRDs are installed", mark, fault)
 }
 
 fn ready(survey: &Survey, title: &'static str, programs: &[Program]) -> CheckStep {
@@ -243,7 +243,7 @@ fn proxy(survey: &Survey, is_proxy: bool) -> CheckStep {
     if is_proxy && coexists(survey) {
         let beside = proxy(survey, false).says;
         let says = kube_proxy.map(|w| {
-            format!("{w} runs, so ferrolb leaves each node to it on which it serves. {HOW_TO_REPLACE}. {beside}")
+            format!("{w} runs, so ferrolb stays on standby on each node that it serves. {HOW_TO_REPLACE}. {beside}")
                 .trim_end()
                 .to_owned()
         });
@@ -255,7 +255,7 @@ fn proxy(survey: &Survey, is_proxy: bool) -> CheckStep {
     }
     let config = survey.kube_proxy.as_ref().filter(|_| kube_proxy.is_some());
     let fault = config.filter(|c| c.is_ipvs && !c.strict_arp).map(|_| {
-        "kube-proxy runs in ipvs mode without strictARP, so every node would answer for every address: set ipvs.strictARP to true in \
+        "kube-proxy runs in ipvs mode without strictARP, so every node would answer ARP for every VIP: set ipvs.strictARP to true in \
          ConfigMap kube-system/kube-proxy, and restart its pods".to_owned()
     });
     step("the other proxy leaves ARP to ferrolb", Mark::Fault, fault)
@@ -306,10 +306,17 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
     } else {
         stop(&[Program::KubeProxy], &kube_proxy)
     };
-    let metallb = "MetalLB still runs. Install ferrolb beside it, and `ferrolb migrate apply` takes over. Deleting its manifest would delete your pools, so remove it with `ferrolb migrate finish`.";
+    let metallb = "MetalLB still runs. Install ferrolb alongside it, and `ferrolb migrate apply` takes over. Deleting its manifest would \
+     delete your pools, so remove it with `ferrolb migrate finish`.";
     let webhooks = active_webhooks(survey).join(" ");
-    let webhooks = (!webhooks.is_empty()).then(|| format!("without MetalLB, its webhook refuses every change of a pool. To remove it: kubectl delete validatingwebhookconfiguration {webhooks}"));
-    let legacy = "ferrolb reads the pools in MetalLB's old ConfigMap, but not beside IPAddressPools. `ferrolb migrate config` turns them into those";
+    let webhooks = (!webhooks.is_empty()).then(|| {
+        format!(
+            "without MetalLB, its webhook rejects every pool change. To remove it: kubectl \
+     delete validatingwebhookconfiguration {webhooks}"
+        )
+    });
+    let legacy = "ferrolb reads the pools in MetalLB's old ConfigMap only if there are no IPAddressPools. `ferrolb migrate config` \
+     converts the old pools to IPAddressPools";
     let todo = |title, says| step(title, Mark::Warning, says);
     let [stays_away, settings] = replacement(survey);
     let mut steps = losses::check(survey, class);
@@ -333,7 +340,7 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
             survey.legacy.then(|| legacy.to_owned()),
         ),
         todo(
-            "the load balancer of k3s is off",
+            "k3s ServiceLB is disabled",
             running(survey, &[Program::ServiceLb])
                 .first()
                 .map(|_| STOP_SERVICE_LB.to_owned()),

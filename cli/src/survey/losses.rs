@@ -63,7 +63,11 @@ pub(super) fn check(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
     vec![
         step("ferrolb reads MetalLB's pools", Mark::Fault, elsewhere),
         step("ferrolb serves MetalLB's Services", Mark::Fault, other),
-        step("ferrolb can do MetalLB's BGP", Mark::Fault, bgp),
+        step(
+            "ferrolb supports MetalLB's BGP configuration",
+            Mark::Fault,
+            bgp,
+        ),
         super::frr::check(survey),
     ]
 }
@@ -73,14 +77,13 @@ pub(super) fn check(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> {
 pub(super) fn announcers(survey: &Survey, mark: Mark) -> CheckStep {
     let ignores = |programs: &[Program]| workloads(survey, programs).any(ignores_exclusion);
     let title = "nodes may announce";
-    let remedy = "Start the nodes with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove the label";
+    let remedy = "Start the agents with --ignore-exclude-lb (Helm: ignoreExcludeLB=true), or remove the label";
     if !survey.excluded.contains(&true) || ignores(&[Program::Node, Program::Announcer]) {
         return step(title, mark, None);
     }
     if !survey.excluded.contains(&false) {
-        let says = format!(
-            "every node has the label {EXCLUDE_LABEL}, so none announces an address. {remedy}"
-        );
+        let says =
+            format!("every node has the label {EXCLUDE_LABEL}, so none announces a VIP. {remedy}");
         return step(title, mark, Some(says));
     }
     let says =

@@ -28,7 +28,7 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
     match survey.kube_proxy.as_ref().filter(|_| !has_file) {
         Some(config) if inherits => dropped.extend(config.problems.iter().map(|problem| problem.clone().at(CONFIG_ORIGIN).to_string())),
         Some(config) if !config.followed.is_empty() => dropped.push(format!(
-            "the nodes do not read {CONFIG_ORIGIN}, which sets {}: install with inheritKubeProxyConfig=true",
+            "the agents do not read {CONFIG_ORIGIN}, which sets {}: install with inheritKubeProxyConfig=true",
             config.followed.join(", ")
         )),
         _ => {}
@@ -42,7 +42,7 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
             .and_then(|config| config.lost_default)
             .map(str::to_owned),
     );
-    let give = "to the nodes (Helm: node.args)";
+    let give = "to the agents (Helm: node.args)";
     match workloads(survey, &[Program::KubeProxy]).next().filter(|_| !has_file) {
         Some(w) if w.flags.get("config").is_none() => {
             let is_lost = |(name, _): &(&str, &str)| {

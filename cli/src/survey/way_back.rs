@@ -28,7 +28,8 @@ pub(super) fn warnings(services: &[DynamicObject], nodes: &[Node]) -> Vec<String
         }
         let annotation = service.annotations().keys().find(is_ignored)?;
         Some(format!(
-            "{name} has the annotation {annotation}, which MetalLB and kube-proxy ignore. If it shares an address through that, it may get another"
+            "{name} has the annotation {annotation}, which MetalLB and kube-proxy ignore. If the Service shares a VIP through this \
+             annotation, it may get a different VIP"
         ))
     };
     services

@@ -150,7 +150,7 @@ async function look() {
     if (status.waiting) return setTimeout(look, 300);
     show(status);
   } catch {
-    say("The program that serves this page no longer runs", false);
+    say("The process that serves this page no longer runs", false);
   }
   setTimeout(look, 2000);
 }

@@ -26,8 +26,8 @@ const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
 const STATUS_TTL: Duration = Duration::from_secs(10);
 
 /// The answer for an unknown path. A redirection would reveal the secret path.
-const ELSEWHERE: &str = "The page of ferrolb has a secret path, which changes at each start. Open the whole address that `ferrolb ui` \
-                         printed, or that the controller wrote to its log.\n";
+const ELSEWHERE: &str = "The ferrolb web UI has a secret path, which changes at each start. Open the full URL that `ferrolb ui` printed, \
+ or that the controller logged.\n";
 
 /// The web UI, served at a secret path.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl Site {
             let now = match timeout(SLOW_REFRESH_THRESHOLD, &mut looking).await {
                 Ok(now) => now,
                 Err(_) => {
-                    let slow = "There is no answer yet, so what the page shows may be out of date";
+                    let slow = "There is no answer yet, so this page may be out of date";
                     *self.status() = Some(json!({ "error": slow }).to_string());
                     looking.await
                 }

@@ -96,7 +96,7 @@ fn an_answer_that_is_none_is_not_believed() {
 fn only_an_agent_that_does_not_run_is_a_fault() {
     let said = complaint(b"ferrolb: the kernel has no IPVS\n");
     let answer = AskError::Down { said }.of("a");
-    let expected = "the agent does not run: the kernel has no IPVS";
+    let expected = "the agent is not running: the kernel has no IPVS";
     assert_eq!((answer.mark, answer.says.as_str()), (Mark::Fault, expected));
     assert_eq!(AskError::Late.of("a").mark, Mark::Unknown);
 }

@@ -33,7 +33,7 @@ fn the_answers_of_all_nodes_are_one_sentence_that_names_each_cause_once() {
         (
             &[("a c", Good, ""), ("b", Fault, LACKS)],
             Fault,
-            "b: its addresses are not in this node's kernel yet. It is in the kernel on 2 of 3 nodes",
+            "b: its addresses are not in this node's kernel yet. The Service is programmed on 2 of 3 nodes",
         ),
         (
             &[("a b", Fault, LACKS)],
@@ -57,12 +57,12 @@ fn the_answers_of_all_nodes_are_one_sentence_that_names_each_cause_once() {
                 ("c", Fault, LACKS),
             ],
             Fault,
-            "c: its addresses are not in this node's kernel yet. a: no answer. b: a filter. It is in the kernel on 1 of 3 nodes",
+            "c: its addresses are not in this node's kernel yet. a: no answer. b: a filter. The Service is programmed on 1 of 3 nodes",
         ),
         (
             &[("a b", Warning, "a filter")],
             Warning,
-            "all nodes: a filter. It is in the kernel on 2 of 2 nodes",
+            "all nodes: a filter. The Service is programmed on 2 of 2 nodes",
         ),
         (
             &[("a b", Unknown, "another proxy serves it")],

@@ -34,13 +34,14 @@ pub(super) fn problem(controller: &Heartbeat) -> Option<Problem> {
     let text = match (&controller.holder, controller.heard_seconds_ago) {
         _ if controller.is_fresh() => return None,
         (Some(name), Some(ago)) => {
-            format!("{name} was last heard {ago} s ago, and no other one has taken over")
+            format!("{name} last renewed its Lease {ago} s ago, and no other controller has taken over")
         }
-        (_, Some(_)) => "none is in charge: the last one has shut down".to_owned(),
-        (_, None) => "none has run in this cluster yet. If it serves a loadBalancerClass, name that with --lb-class".to_owned(),
+        (_, Some(_)) => "no controller is the leader: the last leader has shut down".to_owned(),
+        (_, None) => "no controller has run in this cluster yet. If the controller serves a loadBalancerClass, name the class with \
+         --lb-class".to_owned(),
     };
     let text = format!(
-        "{text}. Until one runs, no Service gets an address. Check the Deployment ferrolb-controller"
+        "{text}. Until a controller runs, no Service gets a load-balancer IP. Check the Deployment ferrolb-controller"
     );
     Some(Problem::new(
         Subject::titled("controller"),
@@ -63,9 +64,9 @@ mod tests {
         for (name, ago, expected) in [
             (Some("a"), 1, None),
             (Some("a"), -30, None),
-            (Some("a"), 60, Some("a was last heard 60 s ago")),
-            (None, 1, Some("none is in charge")),
-            (Some(""), 1, Some("none is in charge")),
+            (Some("a"), 60, Some("a last renewed its Lease 60 s ago")),
+            (None, 1, Some("no controller is the leader")),
+            (Some(""), 1, Some("no controller is the leader")),
         ] {
             let said = said(name, Some(ago), now);
             match expected {
@@ -73,7 +74,11 @@ mod tests {
                 Some(text) => assert!(said.unwrap().contains(text)),
             }
         }
-        assert!(said(None, None, now).unwrap().contains("none has run"));
+        assert!(
+            said(None, None, now)
+                .unwrap()
+                .contains("no controller has run")
+        );
     }
 
     fn said(name: Option<&str>, ago: Option<i64>, now: Timestamp) -> Option<String> {

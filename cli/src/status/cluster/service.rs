@@ -82,7 +82,7 @@ pub(super) fn service(
         (Some((node, ago)), _) => (
             Reason::NoOwner,
             format!(
-                "{node} announced {} last, but its agent was last heard {ago} s ago, and no other node reports that it announces it: check \
+                "{node} announced {} last, but its agent was last seen {ago} s ago, and no other node reports announcing the VIP: check \
                  the nodes",
                 orphan.ip
             ),
@@ -90,7 +90,7 @@ pub(super) fn service(
         (None, _) if route.is_some() => (
             Reason::PeerDown,
             format!(
-                "no node has a session that carries {}: the problems say why",
+                "no node has a BGP session that carries {}: the listed problems show why",
                 orphan.ip
             ),
         ),
@@ -104,7 +104,7 @@ pub(super) fn service(
         ),
     };
     let programmed =
-        Programmed::Unasked("`ferrolb status` on a node shows whether it is in the kernel");
+        Programmed::Unasked("`ferrolb status` on a node shows whether the Service is programmed");
     let facts = ServiceFacts {
         allocation,
         vips,

@@ -147,7 +147,7 @@ fn an_address_whose_announcer_is_gone_is_not_served() {
         let web = of(&status, "web");
         assert_eq!(web.state == ServiceState::Serving, serves, "{web:?}");
         assert_eq!(web.addresses[0].node.is_some(), serves);
-        let says = "node-2 announced 172.17.255.1 last, but its agent was last heard 600 s ago";
+        let says = "node-2 announced 172.17.255.1 last, but its agent was last seen 600 s ago";
         assert_eq!(web.message.contains(says), !serves, "{}", web.message);
         assert_eq!(status.nodes[1].addresses, usize::from(serves));
     }

@@ -101,7 +101,7 @@ fn only_a_live_controller_can_refuse_a_service() {
     );
     for (ago, reason, expected) in [
         (1, Reason::NoPool, "the controller reports: so"),
-        (600, Reason::Announced, "c was last heard"),
+        (600, Reason::Announced, "c last renewed its Lease"),
     ] {
         let (lease, now) = reporting("c", ago, &problem);
         let status = shown(ClusterReports {
