@@ -275,7 +275,7 @@ pub(crate) struct NodeArgs {
 
     /// Seconds between the --garp-repeat announcements. The first three are sent within half a
     /// second
-    #[arg(long, value_name = "SECONDS", default_value = "1.1", value_parser = pause, help_heading = ANNOUNCING_HEADING)]
+    #[arg(long, value_name = "SECONDS", default_value = "1.1", value_parser = parse_interval, help_heading = ANNOUNCING_HEADING)]
     pub(crate) garp_interval: Duration,
 
     /// Seconds between periodic announcements of a VIP after the initial burst; 0 disables them
@@ -394,7 +394,7 @@ pub(crate) fn scale(text: &str) -> Result<f64, String> {
     }
 }
 
-fn pause(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     match text.parse::<f64>() {
         Ok(seconds) if (0.1..=60.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
         _ => Err("expected seconds from 0.1 to 60".to_owned()),

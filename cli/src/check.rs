@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::output::Output;
 use crate::status;
 use crate::status::args::Target;
-use crate::steps::{self, CheckStep, Mark, are_well, step};
+use crate::steps::{self, CheckStep, Mark, have_no_fault, step};
 use crate::survey::{self, judge::NO_OTHER_BALANCER};
 
 pub(crate) const EXAMPLES: &str = "\
@@ -77,7 +77,7 @@ pub(crate) fn main(args: &CheckArgs) -> Result<(), Error> {
         runtime.block_on(machine(args))
     };
     steps::show(&steps, args.output)?;
-    if are_well(&steps) {
+    if have_no_fault(&steps) {
         Ok(())
     } else {
         Err(Error::Lacking)
@@ -86,18 +86,18 @@ pub(crate) fn main(args: &CheckArgs) -> Result<(), Error> {
 
 async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
     let connection = status::cluster::connect(&args.target).await?;
-    let survey = survey::take(&connection, &args.target.pool_namespace).await?;
+    let survey = survey::collect(&connection, &args.target.pool_namespace).await?;
     let mut steps = if args.pre {
-        survey::judge::before(
+        survey::judge::before_install(
             &survey,
             args.proxy != Some(Proxy::None),
             args.target.scope().lb_class.as_deref(),
         )
     } else {
-        survey::judge::after(&survey)
+        survey::judge::after_install(&survey)
     };
     steps.retain(|step| step.title != NO_OTHER_BALANCER || args.target.lb_class.is_none());
-    if !args.pre && are_well(&steps) {
+    if !args.pre && have_no_fault(&steps) {
         let status = status::cluster::gather(&connection, &args.target.scope()).await?;
         steps.extend(survey::judge::unserved_node(&survey, &status.nodes));
         let fault = Health::of_cluster(&status)
@@ -154,7 +154,7 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
 /// Chooses a datapath as the agent does, and dry-runs its setup. Returns the check steps, and the datapath unless a step is a fault.
 pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) {
     let ours = proxy.mode().is_ours();
-    let mut steps = vec![rights(ours)];
+    let mut steps = vec![check_capabilities(ours)];
     let net = std::env::var_os("FERROLB_NET_SYSCTLS").unwrap_or(DEFAULT_NET_SYSCTLS.into());
     let (state, net) = (Path::new(STATE), Path::new(&net));
     let chosen = ProxyChoice::on_host(proxy.mode(), state, net).await;
@@ -201,7 +201,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) 
         );
         steps.push(step(FIREWALL, Mark::Warning, Some(says)));
     }
-    let choice = choice.filter(|_| are_well(&steps));
+    let choice = choice.filter(|_| have_no_fault(&steps));
     (steps, choice)
 }
 
@@ -209,7 +209,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) 
 fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
-        Err(KernelError::Permission { .. }) if rights(true).mark == Mark::Fault => {
+        Err(KernelError::Permission { .. }) if check_capabilities(true).mark == Mark::Fault => {
             (Mark::Unknown, "this check requires root".to_owned())
         }
         Err(error) => (Mark::Fault, error.to_string()),
@@ -218,7 +218,7 @@ fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckSt
 }
 
 /// Checks that this process has an agent's capabilities. `ours`: ferrolb is the proxy, which also needs `CAP_NET_ADMIN`.
-fn rights(ours: bool) -> CheckStep {
+fn check_capabilities(ours: bool) -> CheckStep {
     let title = "this process has the capabilities that an agent needs";
     let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let has = text.lines().find_map(|line| line.strip_prefix("CapEff:"));

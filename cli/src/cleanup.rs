@@ -63,14 +63,14 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     );
     crate::api::runtime()?.block_on(async {
         lock_datapath().await?;
-        let before = present(&config).await;
+        let before = read_inventory(&config).await;
         let note = if args.keep_ipvs {
-            leave(config.clone()).await
+            remove_except_ipvs(config.clone()).await
         } else {
             remove(&config).await
         };
         let unknown = |error| format!("cannot determine what was removed: {error}\n");
-        let report = report(before, present(&config).await).unwrap_or_else(unknown);
+        let report = report(before, read_inventory(&config).await).unwrap_or_else(unknown);
         print(report.as_bytes())?;
         let failed = |why| Error::Failed(format!("cleanup is incomplete: {why}"));
         print(note.map_err(failed)?.as_bytes())
@@ -86,7 +86,7 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
 /// For each kind of kernel object, the line that reports its removal and how many exist. See [`count_kernel_objects`].
 type Inventory = Result<Vec<(String, usize)>, Error>;
 
-async fn present(config: &LinuxConfig) -> Inventory {
+async fn read_inventory(config: &LinuxConfig) -> Inventory {
     let mut all = count_kernel_objects(config).await.map_err(Error::failed)?;
     let host = reply_path::interfaces().await.map_err(Error::failed)?;
     let done = "removed VIPs that were kept on the LAN for a restart";
@@ -95,7 +95,7 @@ async fn present(config: &LinuxConfig) -> Inventory {
 }
 
 /// Removes the kernel state that kube-proxy does not adopt. Returns a message about the IPVS state that stays, or the errors.
-async fn leave(config: LinuxConfig) -> Result<String, String> {
+async fn remove_except_ipvs(config: LinuxConfig) -> Result<String, String> {
     let stay = "kube-ipvs0 and its virtual servers stay for kube-proxy in ipvs mode";
     match leave_to_kube_proxy(config).await {
         Ok(0) => Ok(format!("{stay}\n")),
@@ -114,7 +114,7 @@ async fn remove(config: &LinuxConfig) -> Result<String, String> {
     errors.extend(remove_leftovers().await.err().map(|e| e.to_string()));
     match had_settings {
         _ if !errors.is_empty() => Err(errors.join("; ")),
-        true => Ok(exceptions(&kept_forwarding(config))),
+        true => Ok(describe_kept_sysctls(&kept_forwarding(config))),
         false => Ok(format!(
             "no sysctl was restored, because {} has no record of one. If that is not the agent's --state directory, run this again with \
              the right one\n",
@@ -140,7 +140,7 @@ fn report(before: Inventory, after: Inventory) -> Result<String, Error> {
 }
 
 /// A message that names the forwarding sysctls that stay enabled, and why. Empty if there are none.
-fn exceptions(kept: &[(&str, Vec<String>)]) -> String {
+fn describe_kept_sysctls(kept: &[(&str, Vec<String>)]) -> String {
     let Some(user) = kept.iter().flat_map(|(_, users)| users).next() else {
         return String::new();
     };

@@ -38,7 +38,7 @@ arguments.";
 #[command(override_usage = "ferrolb control-plane ADDRESS --key-file FILE --member NAME=IP...")]
 pub(crate) struct ControlPlaneArgs {
     /// The VIP: an unused IPv4 or IPv6 address on the LAN
-    #[arg(value_name = "ADDRESS", value_parser = usable)]
+    #[arg(value_name = "ADDRESS", value_parser = parse_vip)]
     address: IpAddr,
 
     /// A control-plane machine; repeat for every machine, including this one
@@ -96,7 +96,7 @@ pub(crate) struct ControlPlaneArgs {
     log: crate::log::LogArgs,
 }
 
-fn usable(text: &str) -> Result<IpAddr, String> {
+fn parse_vip(text: &str) -> Result<IpAddr, String> {
     let ip = address::parse(text)
         .ok_or("expected an IP address without a prefix or a port, for example 192.0.2.100")?;
     let range = format!("{ip}-{ip}").parse::<AddressRange>();

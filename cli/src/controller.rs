@@ -103,7 +103,7 @@ pub(crate) struct ControllerArgs {
 /// Runs a controller until SIGTERM or SIGINT.
 pub(crate) fn main(args: &ControllerArgs) -> Result<(), Error> {
     if let (Some(probe), Some(socket)) = (args.probe, &args.probe_socket) {
-        return probe::ask(socket, probe);
+        return probe::query(socket, probe);
     }
     let _log = crate::log::init(&args.log);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -291,7 +291,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             .await;
         };
         tokio::select! {
-            () = on_duty(standby.as_mut(), serve, &stop) => {}
+            () = serve_while_active(standby.as_mut(), serve, &stop) => {}
             () = over => {}
         }
         drop(publishers);
@@ -319,7 +319,7 @@ async fn report_slow_start(problems: ProblemSlot) -> std::convert::Infallible {
 }
 
 /// Runs `serve` whenever the controller is not on standby, and cancels it when the controller's `Duty` changes.
-async fn on_duty(
+async fn serve_while_active(
     standby: Option<&mut Standby>,
     serve: impl AsyncFn(Duty),
     stop: &watch::Receiver<bool>,

@@ -143,14 +143,14 @@ pub(crate) fn undrain(choice: &NodeChoice) -> Result<(), Error> {
 fn change(choice: &NodeChoice, drain: Option<&DrainArgs>) -> Result<(), Error> {
     match (&choice.node, &choice.state) {
         (Some(node), _) => in_cluster(choice, node, drain),
-        (None, Some(state)) => here(choice, state, drain),
+        (None, Some(state)) => change_local(choice, state, drain),
         (None, None) => Err(Error::Usage(
             "name a cluster node, or pass the local agent's --state directory".into(),
         )),
     }
 }
 
-fn here(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(), Error> {
+fn change_local(choice: &NodeChoice, state: &Path, args: Option<&DrainArgs>) -> Result<(), Error> {
     let drain = args.is_some();
     nodes::check_state(state)?;
     orders::drain(state, drain)
@@ -224,7 +224,9 @@ fn is_draining(status: &NodeStatus) -> bool {
 fn in_cluster(choice: &NodeChoice, node: &str, args: Option<&DrainArgs>) -> Result<(), Error> {
     let runtime = api::runtime()?;
     let connection = api::connect(choice.kubeconfig.clone().flatten(), choice.context.clone());
-    let connection = runtime.block_on(connection).map_err(nodes::by_state)?;
+    let connection = runtime
+        .block_on(connection)
+        .map_err(nodes::add_standalone_hint)?;
     let changed = runtime.block_on(nodes::annotate(
         &connection,
         node,

@@ -37,7 +37,7 @@ use crate::output::{Output, encode};
 use crate::problem::is_reported_as;
 use crate::status::args::Target;
 use crate::status::{self, cluster};
-use crate::steps::{Mark, are_well, lines};
+use crate::steps::{Mark, have_no_fault, lines};
 use chain::Explanation;
 use ferrolb_proxy::snapshot::LOST_CONNECTIONS;
 
@@ -102,7 +102,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     } else {
         format!("{}/{service}", args.namespace)
     };
-    let mut explanation = if status::asks_cluster(&args.target) {
+    let mut explanation = if status::targets_cluster(&args.target) {
         crate::api::runtime()?.block_on(of_cluster(args, &wanted))?
     } else {
         of_node(args, &wanted)?
@@ -117,7 +117,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     }
     let text = encode(&explanation, args.output)?.unwrap_or_else(|| text(&explanation));
     print(text.as_bytes())?;
-    if are_well(&explanation.steps) {
+    if have_no_fault(&explanation.steps) {
         Ok(())
     } else {
         Err(Error::Fault)
@@ -141,7 +141,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
             )))
         };
     }
-    if let Some(waits) = chain::waiting(&status.problems) {
+    if let Some(waits) = chain::not_synced(&status.problems) {
         return Ok(waits);
     }
     let services = status.services.iter().map(|service| &**service);
@@ -169,7 +169,7 @@ fn of_node(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Error> {
     steps.extend(external_ips::of_node(service));
     steps.extend(direct::of_node(service, args.client, args.client_port));
     steps.extend(runtime.block_on(idle::of_node(datapath, service)));
-    let ways = runtime.block_on(client::ways_here(
+    let ways = runtime.block_on(client::node_path_steps(
         &status.node,
         service,
         args.client,
@@ -192,7 +192,7 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
     };
     let kernel = match &asked {
         Ok(answers) => kernel::of_cluster(answers),
-        Err(why) => kernel::unasked(why),
+        Err(why) => kernel::not_queried(why),
     };
     let mut explanation = chain::explain(service, &status.problems, &kernel);
     explanation.nodes = asked.unwrap_or_default();
@@ -212,7 +212,7 @@ async fn of_cluster(args: &ExplainArgs, wanted: &str) -> Result<Explanation, Err
     steps.extend(external_ips::of_cluster(answers, service));
     steps.extend(answer::quote(answers, titles::DIRECT, answer::WORST_FIRST));
     steps.extend(answer::quote(answers, titles::IDLE, answer::WORST_FIRST));
-    let ways = client::ways_there(answers, service, args.client);
+    let ways = client::cluster_path_steps(answers, service, args.client);
     steps.extend(client::steps(service, args.client, ways));
     Ok(explanation)
 }
@@ -234,13 +234,13 @@ fn find<'a>(
         let names: Vec<String> = services.map(|s| s.key.to_string()).collect();
         Error::NoService(match address {
             Some(ip) => format!("no Service has {ip}: `ferrolb status -o wide` lists all."),
-            None => absent(wanted, &names, problems),
+            None => not_found_message(wanted, &names, problems),
         })
     })
 }
 
 /// Why a Service cannot be explained: it does not exist, or is in unreadable input.
-fn absent(service: &str, names: &[String], problems: &[Problem]) -> String {
+fn not_found_message(service: &str, names: &[String], problems: &[Problem]) -> String {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let asked = quoted(service);
     let name = |key: &str| key.rsplit('/').next().map(str::to_owned);

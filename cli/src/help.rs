@@ -3,16 +3,17 @@
 use clap::{Arg, Command};
 
 /// The essential options of `ferrolb node`, the only ones that `ferrolb node -h` shows.
-const FIRST_OF_NODE: &str = "manifests kubeconfig state node-name node-ip member key-file proxy";
+const ESSENTIAL_NODE_OPTIONS: &str =
+    "manifests kubeconfig state node-name node-ip member key-file proxy";
 /// Rarely needed options, which `-h` hides.
-const RARE: &str = "agents-service client-port pool-namespace key-secret lease-duration log-levels timer-scale no-probes";
+const RARE_OPTIONS: &str = "agents-service client-port pool-namespace key-secret lease-duration log-levels timer-scale no-probes";
 
 /// Shortens the `-h` of a command and of all its subcommands.
 pub(crate) fn summarised(command: Command) -> Command {
     let is_node = command.get_name() == "node";
     let command = command.mut_subcommands(summarised).mut_args(|arg| {
         let is_in = |list: &str| list.split(' ').any(|name| arg.get_long() == Some(name));
-        let is_hidden = is_in(RARE) || is_node && !is_in(FIRST_OF_NODE);
+        let is_hidden = is_in(RARE_OPTIONS) || is_node && !is_in(ESSENTIAL_NODE_OPTIONS);
         first_clause(arg).hide_short_help(is_hidden)
     });
     match command.get_after_help().cloned() {

@@ -41,7 +41,7 @@ pub(crate) struct LogArgs {
 pub(crate) fn init(args: &LogArgs) -> Log {
     let lines = LineWriter::start(io::stderr(), args.log_json);
     let log = Log(lines.to.clone());
-    let (filter, handle) = reload::Layer::new(levels::usual());
+    let (filter, handle) = reload::Layer::new(levels::default_filter());
     let format = fmt::layer()
         .with_ansi(false)
         .with_writer(move || lines.clone());
@@ -58,7 +58,7 @@ pub(crate) fn init(args: &LogArgs) -> Log {
 }
 
 /// Prints an error on standard error, waiting at most `FLUSH_TIMEOUT` if the pipe is blocked.
-pub(crate) fn complain(text: String) {
+pub(crate) fn print_error(text: String) {
     let (done, printed) = channel();
     std::thread::spawn(move || {
         eprintln!("{text}");

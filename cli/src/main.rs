@@ -74,7 +74,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // The error may quote untrusted names.
-            log::complain(format!("ferrolb: {}", harmless(&error.to_string())));
+            log::print_error(format!("ferrolb: {}", harmless(&error.to_string())));
             ExitCode::from(error.code())
         }
     }

@@ -106,14 +106,16 @@ pub(crate) struct CheckArgs {
 pub(crate) fn check(args: &CheckArgs) -> Result<(), Error> {
     let survey = api::runtime()?.block_on(async {
         let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone());
-        survey::take(&connection.await?, &args.pool_namespace).await
+        survey::collect(&connection.await?, &args.pool_namespace).await
     })?;
     let steps = survey::judge::migration(
         &survey,
         args.lb_class.as_deref().filter(|class| !class.is_empty()),
     );
     steps::show(&steps, args.output)?;
-    steps::are_well(&steps).then_some(()).ok_or(Error::Lacking)
+    steps::have_no_fault(&steps)
+        .then_some(())
+        .ok_or(Error::Lacking)
 }
 
 const CLEAN_EXAMPLES: &str = "\
@@ -149,7 +151,7 @@ pub(crate) fn clean(args: &CleanArgs) -> Result<(), Error> {
     api::runtime()?.block_on(async {
         let mut kube_proxy = KubeProxy::open().map_err(failed)?;
         let found = kube_proxy.find().await.map_err(failed)?;
-        print(listed(&found).as_bytes())?;
+        print(format_leftovers(&found).as_bytes())?;
         if found.is_empty() {
             return Ok(());
         }
@@ -193,7 +195,7 @@ fn failed(error: KernelError) -> Error {
 }
 
 /// Formats kube-proxy's leftovers, one per line. Per-Service chains are only counted, because there may be thousands.
-fn listed(found: &Leftovers) -> String {
+fn format_leftovers(found: &Leftovers) -> String {
     let mut text = String::new();
     let mut line = |one: String| {
         text.push_str(&one);

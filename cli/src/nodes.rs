@@ -19,7 +19,7 @@ use crate::api;
 use crate::error::Error;
 
 /// Appends advice on running the command in standalone mode (`--state`) to an error from [`api::connect`].
-pub(crate) fn by_state(error: Error) -> Error {
+pub(crate) fn add_standalone_hint(error: Error) -> Error {
     let instead =
         "run this on the node and pass only its state directory: --state /var/lib/ferrolb";
     api::without_cluster(error, instead)

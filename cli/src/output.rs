@@ -29,7 +29,7 @@ pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<St
         return Ok(None);
     }
     let mut value = serde_json::to_value(value).map_err(Error::failed)?;
-    defuse(&mut value);
+    sanitise_strings(&mut value);
     if let Some(fields) = value.as_object_mut() {
         fields.insert("schemaVersion".to_owned(), SCHEMA_VERSION.into());
     }
@@ -41,11 +41,11 @@ pub(crate) fn encode(value: &impl Serialize, output: Output) -> Result<Option<St
 }
 
 /// Sanitises strings for the terminal, because neither JSON nor YAML escapes bidirectional control characters.
-fn defuse(value: &mut Value) {
+fn sanitise_strings(value: &mut Value) {
     match value {
         Value::String(text) if !text.is_ascii() => *text = harmless(text).into_owned(),
-        Value::Array(items) => items.iter_mut().for_each(defuse),
-        Value::Object(fields) => fields.values_mut().for_each(defuse),
+        Value::Array(items) => items.iter_mut().for_each(sanitise_strings),
+        Value::Object(fields) => fields.values_mut().for_each(sanitise_strings),
         _ => {}
     }
 }

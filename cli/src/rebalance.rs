@@ -79,12 +79,12 @@ type Loads = BTreeMap<String, usize>;
 /// Prints the rebalance plan, and runs it with `--yes`.
 pub(crate) fn rebalance(args: &RebalanceArgs) -> Result<(), Error> {
     match &args.state {
-        Some(state) => here(args, state),
+        Some(state) => rebalance_local(args, state),
         None => in_cluster(args),
     }
 }
 
-fn here(args: &RebalanceArgs, state: &Path) -> Result<(), Error> {
+fn rebalance_local(args: &RebalanceArgs, state: &Path) -> Result<(), Error> {
     nodes::check_state(state)?;
     let socket = args.socket.as_deref().unwrap_or(Path::new(DEFAULT_SOCKET));
     let loads = || {
@@ -101,7 +101,9 @@ fn here(args: &RebalanceArgs, state: &Path) -> Result<(), Error> {
 fn in_cluster(args: &RebalanceArgs) -> Result<(), Error> {
     let runtime = api::runtime()?;
     let connection = api::connect(args.kubeconfig.clone().flatten(), args.context.clone());
-    let connection = runtime.block_on(connection).map_err(nodes::by_state)?;
+    let connection = runtime
+        .block_on(connection)
+        .map_err(nodes::add_standalone_hint)?;
     let failed = |error: kube::Error, what: &str| api::failed(&connection, &error, what);
     let agents = runtime.block_on(status::cluster::heartbeats(&connection.client));
     let agents = agents.map_err(|error| failed(error, "list leases.coordination.k8s.io"))?;

@@ -36,7 +36,7 @@ pub(crate) fn step(title: &'static str, mark: Mark, says: Option<String>) -> Che
 }
 
 /// Whether no step has a fault.
-pub(crate) fn are_well(steps: &[CheckStep]) -> bool {
+pub(crate) fn have_no_fault(steps: &[CheckStep]) -> bool {
     steps.iter().all(|step| step.mark != Mark::Fault)
 }
 

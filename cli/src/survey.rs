@@ -34,7 +34,10 @@ use crate::api;
 use crate::error::Error;
 
 /// Surveys the cluster through the API server. Read-only, but needs an administrator's RBAC permissions.
-pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Result<Survey, Error> {
+pub(crate) async fn collect(
+    connection: &Connection,
+    pool_namespace: &str,
+) -> Result<Survey, Error> {
     let client = &connection.client;
     let failed = |right: String| move |error| api::failed(connection, &error, &right);
     let list = async |group: &str, kind: &str| {
@@ -83,7 +86,7 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
             .map_err(failed(right))?
             .is_none()
         {
-            survey.undefined.push(name.to_owned());
+            survey.missing_crds.push(name.to_owned());
         }
     }
     let legacy = config(pool_namespace, "config").await?.remove("config");
@@ -151,7 +154,7 @@ pub(crate) async fn take(connection: &Connection, pool_namespace: &str) -> Resul
         .iter()
         .map(|node| node.labels.contains_key(EXCLUDE_LABEL))
         .collect();
-    survey.way_back = way_back::warnings(&services, &survey.nodes);
+    survey.rollback_warnings = way_back::warnings(&services, &survey.nodes);
     let own = survey.workloads.iter().find(|w| w.program.is_ferrolb());
     if let Some(key) = own.map(|w| w.key.clone()) {
         read_record(connection, key.namespace(), &mut survey).await?;

@@ -82,7 +82,7 @@ pub(crate) fn main(args: &ValidateArgs) -> Result<(), Error> {
     for note in report.notes.iter().filter(|_| for_people) {
         let is_pool = note.subject.kind() == Some(Kind::IpAddressPool);
         let unless = is_pool.then_some(", unless the cluster has one already");
-        crate::log::complain(format!("note: {note}{}", unless.unwrap_or_default()));
+        crate::log::print_error(format!("note: {note}{}", unless.unwrap_or_default()));
     }
     let objects = match report.objects {
         0 => "no valid object of a kind that ferrolb reads".to_owned(),

@@ -47,7 +47,7 @@ pub(crate) fn main(args: &VersionArgs) -> Result<(), Error> {
         ..Versions::default()
     };
     if args.target.names_cluster() {
-        let status = cluster::ask(&args.target)?;
+        let status = cluster::fetch(&args.target)?;
         versions.controller = status.controller.and_then(|controller| controller.version);
         for node in status.nodes {
             if let Some(version) = node.version {

@@ -106,7 +106,11 @@ impl FromArgMatches for ProxyFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let given = TABLE.flags.iter().filter_map(|Flag { name, field, .. }| {
             let values = matches.get_many::<Value>(name)?.cloned();
-            Some((name.as_str(), field.as_str(), values.reduce(again)?))
+            Some((
+                name.as_str(),
+                field.as_str(),
+                values.reduce(merge_repeated)?,
+            ))
         });
         Ok(Self(given.collect()))
     }
@@ -139,7 +143,7 @@ fn argument(flag: &'static Flag) -> Arg {
 }
 
 /// Merges a repeated flag as Go does: lists are appended, and otherwise the last value wins.
-fn again(first: Value, second: Value) -> Value {
+fn merge_repeated(first: Value, second: Value) -> Value {
     match (first, second) {
         (Value::Array(first), Value::Array(second)) => [first, second].concat().into(),
         (_, second) => second,

@@ -45,7 +45,7 @@ pub(super) fn answer(socket: &Path, ready: Option<Arc<AtomicBool>>) -> Result<()
     Ok(())
 }
 
-pub(super) fn ask(socket: &Path, probe: Probe) -> Result<(), Error> {
+pub(super) fn query(socket: &Path, probe: Probe) -> Result<(), Error> {
     let mut is_ready = [0];
     let asked = UnixStream::connect(socket).and_then(|mut stream| stream.read_exact(&mut is_ready));
     asked.map_err(|error| failed(socket, &error))?;
@@ -64,7 +64,7 @@ mod tests {
     async fn each_controller_answers_only_for_itself() {
         let folder = tempfile::tempdir().unwrap();
         let passes = |name| {
-            [Probe::Live, Probe::Ready].map(|probe| ask(&folder.path().join(name), probe).is_ok())
+            [Probe::Live, Probe::Ready].map(|probe| query(&folder.path().join(name), probe).is_ok())
         };
         for (name, is_ready) in [("good", false), ("good", true), ("new", false)] {
             answer(&folder.path().join(name), Some(Arc::new(is_ready.into()))).unwrap();

@@ -39,7 +39,7 @@ pub(super) struct Answer {
 
 /// Why querying a node's agent through pod exec failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum AskError {
+pub(super) enum QueryError {
     /// No agent pod was found behind the agents' headless Service.
     #[error(
         "no agent pod was found: name the agents' headless Service with --agents-service, or run `ferrolb explain` on a node"
@@ -72,10 +72,10 @@ pub(super) enum AskError {
     Unreached { why: String },
     /// The query to the node timed out.
     #[error("the query timed out: the node or its network is slow or down")]
-    Late,
+    TimedOut,
     /// The overall timeout expired before this node was queried.
     #[error("not queried, because other nodes took too long: run `ferrolb explain` on the node")]
-    NoTurn,
+    Skipped,
     /// `ferrolb explain` in the agent's pod printed no explanation.
     #[error("the agent gave no explanation: see its log")]
     Failed { why: String },
@@ -115,16 +115,16 @@ struct ProblemJson {
     message: String,
 }
 
-impl AskError {
+impl QueryError {
     /// Converts the error to the result for `node`. A stopped agent is a fault; any other error leaves the node's state unknown.
     pub(super) fn of(self, node: &str) -> Answer {
-        let says = short(&self.to_string());
+        let says = truncate_line(&self.to_string());
         let mark = match self {
             Self::Down { .. } => Mark::Fault,
             _ => Mark::Unknown,
         };
         let error = match self {
-            Self::Unreached { why } | Self::Failed { why } => short(&why),
+            Self::Unreached { why } | Self::Failed { why } => truncate_line(&why),
             _ => String::new(),
         };
         Answer {
@@ -152,30 +152,30 @@ pub(super) fn command(
 }
 
 /// Parses a node's output of `ferrolb explain -o json`.
-pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
+pub(super) fn read(node: &str, output: &Output) -> Result<Answer, QueryError> {
     let answer = |mark, says: &str| Answer {
         node: node.to_owned(),
         mark,
-        says: short(says),
+        says: truncate_line(says),
         error: String::new(),
         election: String::new(),
         quoted: Vec::new(),
     };
     if output.code == Some(NO_SERVICE) {
         let mut answer = answer(Mark::Fault, "the agent does not know the Service");
-        answer.error = complaint(&output.stderr);
+        answer.error = error_message(&output.stderr);
         return Ok(answer);
     }
     if output.stdout.is_empty() {
-        return Err(AskError::Failed {
-            why: complaint(&output.stderr),
+        return Err(QueryError::Failed {
+            why: error_message(&output.stderr),
         });
     }
     let told: ExplanationJson =
-        serde_json::from_slice(&output.stdout).map_err(|_| AskError::Unreadable)?;
+        serde_json::from_slice(&output.stdout).map_err(|_| QueryError::Unreadable)?;
     let steps = || told.steps.iter();
     let kernel = steps().find(|step| step.title == IN_KERNEL);
-    let kernel = kernel.ok_or(AskError::Unreadable)?;
+    let kernel = kernel.ok_or(QueryError::Unreadable)?;
     // A node's proxy reports problems with its own kernel, firewall or ports.
     let problem = told.around.iter().find(|problem| problem.origin == "proxy");
     let problem = problem.map(|problem| problem.message.as_str());
@@ -190,18 +190,18 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, AskError> {
         (None, mark, _) => answer(mark, &kernel.says),
     };
     if let Some(step) = steps().find(|step| step.title == ELECTION) {
-        answer.election = short(step.says.trim_start_matches(THIS_NODE));
+        answer.election = truncate_line(step.says.trim_start_matches(THIS_NODE));
     }
     for title in QUOTED {
         let step = steps().find(|step| step.title == title);
         answer.quoted.extend(step.map(|step| CheckStep {
             title,
             mark: step.mark,
-            says: short(&step.says),
+            says: truncate_line(&step.says),
         }));
     }
     if answer.mark != Mark::Good && answer.says.is_empty() {
-        Err(AskError::Unreadable)
+        Err(QueryError::Unreadable)
     } else {
         Ok(answer)
     }
@@ -232,13 +232,13 @@ pub(super) const WORST_FIRST: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Goo
 pub(super) const BEST_FIRST: [Mark; 3] = [Mark::Good, Mark::Warning, Mark::Fault];
 
 /// Extracts the error message from ferrolb's stderr or log.
-pub(super) fn complaint(text: &[u8]) -> String {
+pub(super) fn error_message(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
-    short(text.trim().trim_start_matches("ferrolb: "))
+    truncate_line(text.trim().trim_start_matches("ferrolb: "))
 }
 
 /// Collapses `text` to one line of at most `MAX_TEXT_CHARS` characters.
-fn short(text: &str) -> String {
+fn truncate_line(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().take(MAX_TEXT_CHARS).collect();
     words.join(" ").chars().take(MAX_TEXT_CHARS).collect()
 }

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{Answer, AskError, Output, complaint, read};
+use super::answer::{Answer, Output, QueryError, error_message, read};
 
 /// The timeout for querying all nodes.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ struct Agent {
     /// The pod passes its readiness probe.
     ready: bool,
     /// The pod is terminating.
-    leaving: bool,
+    terminating: bool,
 }
 
 /// Runs a command on every node. `agents`: the headless Service over the agents' pods.
@@ -49,11 +49,11 @@ pub(super) async fn all(
     client: &Client,
     agents: &ObjectKey,
     command: &[String],
-) -> Result<Vec<Answer>, AskError> {
+) -> Result<Vec<Answer>, QueryError> {
     let end = Instant::now() + TOTAL_TIMEOUT;
     let mut waiting = list(client, agents, end).await?.into_iter();
     if waiting.len() == 0 {
-        return Err(AskError::NoAgents);
+        return Err(QueryError::NoAgents);
     }
     let pods = Api::<Pod>::namespaced(client.clone(), agents.namespace());
     let (mut answers, mut running) = (Vec::new(), JoinSet::new());
@@ -65,8 +65,8 @@ pub(super) async fn all(
             let (pods, command) = (pods.clone(), command.to_vec());
             let end = end.min(Instant::now() + NODE_TIMEOUT);
             running.spawn(async move {
-                let asked = timeout_at(end, ask(&pods, &agent, command)).await;
-                let answer = asked.unwrap_or(Err(AskError::Late));
+                let asked = timeout_at(end, exec_in_pod(&pods, &agent, command)).await;
+                let answer = asked.unwrap_or(Err(QueryError::TimedOut));
                 answer
                     .and_then(|output| read(&node, &output))
                     .map_err(|why| (node, why))
@@ -75,13 +75,13 @@ pub(super) async fn all(
         match running.join_next().await {
             Some(Ok(Ok(answer))) => answers.push(answer),
             // A user who may not exec into one agent pod may not exec into the others.
-            Some(Ok(Err((_, why @ AskError::Forbidden { .. })))) => return Err(why),
+            Some(Ok(Err((_, why @ QueryError::Forbidden { .. })))) => return Err(why),
             Some(Ok(Err((node, why)))) => answers.push(why.of(&node)),
             Some(Err(error)) => tracing::debug!("a node query ended early: {error}"),
             None => break,
         }
     }
-    answers.extend(waiting.map(|(node, _)| AskError::NoTurn.of(&node)));
+    answers.extend(waiting.map(|(node, _)| QueryError::Skipped.of(&node)));
     answers.sort_by(|a, b| a.node.cmp(&b.node));
     Ok(answers)
 }
@@ -99,20 +99,20 @@ pub(crate) async fn run_on_node(
         let agent = list(client, agents, end)
             .await?
             .remove(node)
-            .ok_or(AskError::NoAgents)?;
+            .ok_or(QueryError::NoAgents)?;
         let pods = Api::<Pod>::namespaced(client.clone(), agents.namespace());
         let command = command.iter().map(|word| word.to_string()).collect();
-        timeout_at(end, ask(&pods, &agent, command))
+        timeout_at(end, exec_in_pod(&pods, &agent, command))
             .await
-            .unwrap_or(Err(AskError::Late))
+            .unwrap_or(Err(QueryError::TimedOut))
     };
     match output.await {
         Ok(output) if output.code == Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into()),
-        Ok(output) => Err(complaint(&output.stderr)),
-        Err(AskError::NoAgents) => {
+        Ok(output) => Err(error_message(&output.stderr)),
+        Err(QueryError::NoAgents) => {
             Err("the node's agent pod was not found: check --agents-service".into())
         }
-        Err(AskError::Forbidden { namespace, .. }) => Err(format!(
+        Err(QueryError::Forbidden { namespace, .. }) => Err(format!(
             "querying the agent requires RBAC permission to get and create pods/exec in namespace {namespace}"
         )),
         Err(other) => Err(other.to_string()),
@@ -123,7 +123,7 @@ async fn list(
     client: &Client,
     agents: &ObjectKey,
     end: Instant,
-) -> Result<BTreeMap<String, Agent>, AskError> {
+) -> Result<BTreeMap<String, Agent>, QueryError> {
     let slices = Api::<EndpointSlice>::namespaced(client.clone(), agents.namespace());
     let label = format!("kubernetes.io/service-name={}", agents.name());
     let labelled = ListParams::default().labels(&label);
@@ -131,11 +131,11 @@ async fn list(
         Ok(Ok(list)) => list.items,
         Ok(Err(error)) => {
             let right = "list endpointslices.discovery.k8s.io";
-            return Err(AskError::Unlisted(refusal(&error, right)));
+            return Err(QueryError::Unlisted(refusal(&error, right)));
         }
         Err(_) => {
             let why = "the request timed out".to_owned();
-            return Err(AskError::Unlisted(Refusal::Unanswered { why }));
+            return Err(QueryError::Unlisted(Refusal::Unanswered { why }));
         }
     };
     Ok(by_node(slices))
@@ -160,9 +160,10 @@ fn by_node(slices: Vec<EndpointSlice>) -> BTreeMap<String, Agent> {
             pod,
             // The agents' Service sets `publishNotReadyAddresses`, so only `serving` shows a pod's readiness.
             ready: conditions.serving.unwrap_or(true),
-            leaving: conditions.terminating.unwrap_or(false),
+            terminating: conditions.terminating.unwrap_or(false),
         };
-        let better = |known: &Agent| (agent.leaving, !agent.ready) < (known.leaving, !known.ready);
+        let better =
+            |known: &Agent| (agent.terminating, !agent.ready) < (known.terminating, !known.ready);
         if agents.get(&node).is_none_or(better) {
             agents.insert(node, agent);
         }
@@ -171,7 +172,11 @@ fn by_node(slices: Vec<EndpointSlice>) -> BTreeMap<String, Agent> {
 }
 
 /// Runs `command` in an agent's pod.
-async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Output, AskError> {
+async fn exec_in_pod(
+    pods: &Api<Pod>,
+    agent: &Agent,
+    command: Vec<String>,
+) -> Result<Output, QueryError> {
     let how = AttachParams::default().container(CONTAINER).stdin(false);
     let mut process = match pods.exec(&agent.pod, command, &how).await {
         Ok(process) => process,
@@ -185,11 +190,14 @@ async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Out
         }
     };
     // Read stdout and stderr concurrently, because an unread stream blocks the other.
-    let (stdout, stderr, status) =
-        tokio::try_join!(whole(process.stdout()), whole(process.stderr()), ended)?;
+    let (stdout, stderr, status) = tokio::try_join!(
+        read_limited(process.stdout()),
+        read_limited(process.stderr()),
+        ended
+    )?;
     let status = status.unwrap_or_default();
     match code(&status) {
-        None => Err(silent(pods, agent, status.message.unwrap_or_default()).await),
+        None => Err(diagnose_exec_failure(pods, agent, status.message.unwrap_or_default()).await),
         code => Ok(Output {
             stdout,
             stderr,
@@ -199,20 +207,22 @@ async fn ask(pods: &Api<Pod>, agent: &Agent, command: Vec<String>) -> Result<Out
 }
 
 /// Classifies the error of a failed exec request.
-async fn refused(pods: &Api<Pod>, agent: &Agent, error: &kube::Error) -> AskError {
+async fn refused(pods: &Api<Pod>, agent: &Agent, error: &kube::Error) -> QueryError {
     let namespace = pods.namespace().unwrap_or_default().to_owned();
     match (refusal(error, "create pods/exec"), error) {
-        (Refusal::Forbidden { said, .. }, _) => AskError::Forbidden { namespace, said },
+        (Refusal::Forbidden { said, .. }, _) => QueryError::Forbidden { namespace, said },
         // The API server relays the kubelet's message.
-        (_, kube::Error::Api(status)) => silent(pods, agent, status.message.clone()).await,
-        (refusal, _) => silent(pods, agent, refusal.to_string()).await,
+        (_, kube::Error::Api(status)) => {
+            diagnose_exec_failure(pods, agent, status.message.clone()).await
+        }
+        (refusal, _) => diagnose_exec_failure(pods, agent, refusal.to_string()).await,
     }
 }
 
 /// Diagnoses a pod that cannot run the command. If the kubelet returns an unready pod's log, the node is up and the agent is down.
-async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> AskError {
+async fn diagnose_exec_failure(pods: &Api<Pod>, agent: &Agent, why: String) -> QueryError {
     if agent.ready {
-        return AskError::Unreached { why };
+        return QueryError::Unreached { why };
     }
     let last = LogParams {
         container: Some(CONTAINER.to_owned()),
@@ -221,12 +231,12 @@ async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> AskError {
         ..LogParams::default()
     };
     match pods.logs(&agent.pod, &last).await {
-        Ok(last) => AskError::Down {
-            said: complaint(last.as_bytes()),
+        Ok(last) => QueryError::Down {
+            said: error_message(last.as_bytes()),
         },
         Err(error) => {
             tracing::debug!("the log of {} cannot be read: {error}", agent.pod);
-            AskError::Unready {
+            QueryError::Unready {
                 namespace: pods.namespace().unwrap_or_default().to_owned(),
             }
         }
@@ -234,12 +244,12 @@ async fn silent(pods: &Api<Pod>, agent: &Agent, why: String) -> AskError {
 }
 
 /// Reads a stream to its end. Fails at `MAX_OUTPUT_BYTES`.
-async fn whole(output: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, AskError> {
+async fn read_limited(output: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, QueryError> {
     let mut bytes = Vec::new();
     if let Some(output) = output {
         let read = output.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes).await;
         if read.map_or(true, |count| count as u64 == MAX_OUTPUT_BYTES) {
-            return Err(AskError::Unreadable);
+            return Err(QueryError::Unreadable);
         }
     }
     Ok(bytes)

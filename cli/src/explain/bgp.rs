@@ -9,7 +9,7 @@ use super::titles::BGP;
 use crate::steps::{CheckStep, Mark};
 
 /// Explains why a BGP peer does not get a route that it should get.
-fn trouble(peer: &PeerStatus, family: &str) -> String {
+fn describe_missing_route(peer: &PeerStatus, family: &str) -> String {
     let why = match peer.session.state {
         SessionState::Established => peer.session.withheld.get(family),
         _ => peer.session.last_error.as_ref(),
@@ -42,9 +42,10 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> Option<Ch
         let missing = status.peers.iter().filter(|peer| {
             route.peers.contains(&peer.name) && !route.announced_to.contains(&peer.name)
         });
-        let troubles = Vec::from_iter(
-            missing.map(|peer| trouble(peer, &ferrolb_api::Family::of(ip).to_string())),
-        );
+        let troubles =
+            Vec::from_iter(missing.map(|peer| {
+                describe_missing_route(peer, &ferrolb_api::Family::of(ip).to_string())
+            }));
         if !address.is_announced() {
             mark = Mark::Fault;
         } else if mark == Mark::Good && !(troubles.is_empty() && route.is_announced()) {

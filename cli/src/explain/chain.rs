@@ -152,7 +152,7 @@ pub(super) fn reaches_kernel(service: &ServiceStatus) -> bool {
 }
 
 /// The explanation from an agent that has not read all objects yet, and so cannot tell whether the Service exists.
-pub(super) fn waiting(problems: &[Problem]) -> Option<Explanation> {
+pub(super) fn not_synced(problems: &[Problem]) -> Option<Explanation> {
     let waits = problems
         .iter()
         .find(|problem| is_reported_as(problem, kinds::WAITS))?;

@@ -21,7 +21,7 @@ use crate::steps::{CheckStep, Mark};
 
 const SOURCE_RANGES_TITLE: &str = "it admits the client";
 /// The check results that outrank a good result for another IP or node, the worst first.
-const DOUBTS: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Unknown];
+const NON_PASSING_MARKS: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Unknown];
 
 /// Prepends the source range check for `client` to the routing steps in `ways`. Pure.
 pub(super) fn steps(
@@ -92,7 +92,7 @@ fn is_reachable_by(client: Option<IpAddr>, ip: IpAddr) -> bool {
 }
 
 /// The diagnostic steps about the client's path through this node, and about the paths that this node cannot check.
-pub(super) async fn ways_here(
+pub(super) async fn node_path_steps(
     node: &str,
     service: &ServiceStatus,
     client: Option<IpAddr>,
@@ -137,7 +137,7 @@ async fn check_routes(
         let arrivals: Vec<&Link> = host.iter().filter(|l| names.contains(&l.name)).collect();
         let way = reply_path::of(&host, address, &arrivals, client, datapath);
         let taken = match client {
-            Some(client) => Some(taken(client, address, names, &way).await),
+            Some(client) => Some(check_rp_filter(client, address, names, &way).await),
             None => None,
         };
         let replies = match &taken {
@@ -151,14 +151,14 @@ async fn check_routes(
         all.push(taken.into_iter().chain([replies]).collect::<Vec<_>>());
     }
     let has = |steps: &&Vec<CheckStep>, mark| steps.iter().any(|step| step.mark == mark);
-    let worst = DOUBTS
+    let worst = NON_PASSING_MARKS
         .into_iter()
         .find_map(|mark| all.iter().find(|steps| has(steps, mark)));
     worst.or(all.first()).cloned().unwrap_or_default()
 }
 
 /// Whether `rp_filter` lets the packets of a client in on one of these interfaces.
-async fn taken(
+async fn check_rp_filter(
     client: IpAddr,
     address: IpAddr,
     interfaces: &[String],
@@ -210,7 +210,7 @@ fn is_strict(interface: &str) -> bool {
 }
 
 /// The diagnostic steps about the client's path through a cluster, from the agents' `answers`. Pure.
-pub(super) fn ways_there(
+pub(super) fn cluster_path_steps(
     answers: &[Answer],
     service: &ServiceStatus,
     client: Option<IpAddr>,
@@ -223,7 +223,7 @@ pub(super) fn ways_there(
 fn quote_routes(answers: &[Answer], client: Option<IpAddr>) -> Vec<CheckStep> {
     let unsaid = || reverse_path(Mark::Unknown, "that node reported no result".to_owned());
     let taken = client.map(|_| quote(answers, REVERSE_PATH, WORST_FIRST).unwrap_or_else(unsaid));
-    let replies = quote(answers, reply_path::TITLE, DOUBTS)
+    let replies = quote(answers, reply_path::TITLE, NON_PASSING_MARKS)
         .or_else(|| quote(answers, reply_path::TITLE, WORST_FIRST));
     taken.into_iter().chain(replies).collect()
 }

@@ -22,7 +22,7 @@ pub(super) fn of_node(
     let (mut ways, mut mark) = (Vec::<(String, Vec<String>)>::new(), Mark::Good);
     for one in service.direct.iter().filter(is_asked) {
         let (mut says, server) = (
-            way(one, client, port),
+            describe_path(one, client, port),
             format!("{}/{}", one.server, one.protocol),
         );
         if !one.excluded.is_empty() {
@@ -44,7 +44,7 @@ pub(super) fn of_node(
         }
         all => Vec::from_iter(
             all.iter()
-                .map(|(says, servers)| format!("{}: {says}", listed(servers))),
+                .map(|(says, servers)| format!("{}: {says}", format_list(servers))),
         )
         .join(". "),
     };
@@ -59,11 +59,11 @@ pub(super) fn of_node(
     })
 }
 
-fn listed(all: &[String]) -> String {
+fn format_list(all: &[String]) -> String {
     names(&Vec::from_iter(all.iter().map(String::as_str)))
 }
 
-fn way(one: &DirectStatus, client: Option<IpAddr>, port: Option<u16>) -> String {
+fn describe_path(one: &DirectStatus, client: Option<IpAddr>, port: Option<u16>) -> String {
     let (owners, interface) = (owners(&one.targets), &one.interface);
     if owners.is_empty() {
         return format!(
@@ -99,6 +99,6 @@ fn way(one: &DirectStatus, client: Option<IpAddr>, port: Option<u16>) -> String 
     };
     format!(
         "new connections go over {interface} to {}, by the client's {by}",
-        listed(&shares)
+        format_list(&shares)
     )
 }

@@ -35,7 +35,7 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep
                 };
                 format!("announces {ip} on {on}{asked}")
             }
-            Some(reason) => format!("may not announce {ip}, because {}", why(reason)),
+            Some(reason) => format!("may not announce {ip}, because {}", describe_reason(reason)),
             None => format!("may take over {ip}"),
         }
     };
@@ -68,7 +68,7 @@ fn step(service: &ServiceStatus, says: String) -> CheckStep {
     CheckStep { title, mark, says }
 }
 
-fn why(reason: Reason) -> String {
+fn describe_reason(reason: Reason) -> String {
     let text = match reason {
         Reason::AddressOwned => "the IP belongs to another host",
         Reason::AddressUnchecked => "the check for an IP conflict is still running",

@@ -8,7 +8,7 @@ use ferrolb_api::problem::{Part, Problem, Subject};
 use ferrolb_node::internal::status::{self, NodeStatus, ServiceStatus};
 use ferrolb_proxy::snapshot::{LOST_CONNECTIONS, PACKET_FILTER};
 
-use super::answer::{Answer, AskError};
+use super::answer::{Answer, QueryError};
 use super::titles::IN_KERNEL;
 use crate::problem::is_reported_as;
 use crate::steps::{CheckStep, Mark};
@@ -94,7 +94,7 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
 }
 
 /// The kernel programming step for a cluster in which no node could be queried.
-pub(super) fn unasked(why: &AskError) -> CheckStep {
+pub(super) fn not_queried(why: &QueryError) -> CheckStep {
     CheckStep {
         title: IN_EVERY_KERNEL,
         mark: Mark::Unknown,

@@ -134,7 +134,10 @@ fn a_service_that_may_be_in_an_unreadable_part_is_not_called_absent() {
         ),
     ] {
         let problems: Vec<Problem> = problem.into_iter().collect();
-        assert_eq!(absent("default/wep", &names, &problems), expected);
+        assert_eq!(
+            not_found_message("default/wep", &names, &problems),
+            expected
+        );
     }
 }
 
@@ -201,7 +204,7 @@ fn nodes_with_the_same_part_in_the_election_are_named_together() {
     let service = service(ServiceState::Serving, Reason::Announced);
     let answer = |(node, part): (&str, &str)| answer::Answer {
         election: part.to_owned(),
-        ..answer::AskError::Late.of(node)
+        ..answer::QueryError::TimedOut.of(node)
     };
     let answers = [
         ("a", "may take over"),
@@ -250,7 +253,7 @@ fn a_second_machine_on_the_address_is_a_fault_and_members_that_are_not_heard_a_w
         let explained = chain::explain(&web, &problems, &kernel::of_node("ipvs", &[]));
         assert_eq!(explained.steps[3].mark, mark, "{problems:?}");
     }
-    let said = absent("shop/web", &["default/web".to_owned()], &[]);
+    let said = not_found_message("shop/web", &["default/web".to_owned()], &[]);
     assert!(said.ends_with("did you mean default/web?"), "{said}");
 }
 
@@ -273,7 +276,7 @@ fn an_address_finds_its_service_and_of_sharers_the_one_with_a_fault() {
 #[test]
 fn the_losses_of_every_node_are_shown_even_if_it_cannot_be_asked() {
     let service = service(ServiceState::Serving, Reason::Announced);
-    let late = |node| answer::AskError::Late.of(node);
+    let late = |node| answer::QueryError::TimedOut.of(node);
     let asked = |node, title, mark| answer::Answer {
         mark: Mark::Good,
         quoted: vec![CheckStep {

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_FILE_BYTES: u64 = 4096;
 
 /// The log levels that apply without a file: `FERROLB_LOG`, or `info`.
-pub(super) fn usual() -> EnvFilter {
+pub(super) fn default_filter() -> EnvFilter {
     let asked = std::env::var("FERROLB_LOG").ok();
     let asked =
         asked.and_then(|asked| EnvFilter::try_new(format!("{LIBRARY_LEVELS},{asked}")).ok());
@@ -64,7 +64,7 @@ fn read(file: &Path) -> Result<String, String> {
 fn parse(text: &str) -> Result<EnvFilter, String> {
     let text = text.trim();
     if text.is_empty() {
-        return Ok(usual());
+        return Ok(default_filter());
     }
     let level = |one: &str| {
         one.rsplit('=')

@@ -135,7 +135,7 @@ async fn roll_back(args: &SessionArgs) -> Result<(), Error> {
         return Err(no_agents(namespace));
     }
     let mut cluster = Cluster::new(&session, args);
-    let (mut nodes, mut warnings) = (Nodes::new(), survey.way_back.clone());
+    let (mut nodes, mut warnings) = (Nodes::new(), survey.rollback_warnings.clone());
     for node in survey.nodes.iter().filter(|_| session.agents().is_some()) {
         match within(ABSENCE_TIMEOUT, async || {
             cluster.inspect(&node.name, &[]).await
@@ -191,7 +191,7 @@ async fn run(
     }
     findings.retain(|step| step.mark != Mark::Good);
     eprint!("{}", steps::lines(&findings));
-    if !steps::are_well(&findings) {
+    if !steps::have_no_fault(&findings) {
         return Err(Error::Lacking);
     }
     if args.print {
@@ -206,7 +206,7 @@ async fn run(
             &cluster.connection.server,
             args.yes,
         )?;
-        carry_out(cluster, steps).await?;
+        apply_steps(cluster, steps).await?;
     }
     say(match (steps.is_empty(), remaining.is_empty()) {
         (true, true) => "There is nothing to change.",
@@ -236,15 +236,15 @@ fn print_commands(steps: &[Step]) -> Result<(), Error> {
     Ok(())
 }
 
-async fn carry_out(cluster: &Cluster<'_>, steps: &[Step]) -> Result<(), Error> {
+async fn apply_steps(cluster: &Cluster<'_>, steps: &[Step]) -> Result<(), Error> {
     for (number, step) in (1..).zip(steps) {
         say(&format!("[{number}/{}] {}", steps.len(), step.title))?;
-        let Err(mut why) = cluster.take(step).await else {
+        let Err(mut why) = cluster.apply_step(step).await else {
             continue;
         };
-        if let Some(way_back) = &step.way_back {
-            say(&format!("The step failed. {}", way_back.title))?;
-            why += &match cluster.take(way_back).await {
+        if let Some(rollback) = &step.rollback {
+            say(&format!("The step failed. {}", rollback.title))?;
+            why += &match cluster.apply_step(rollback).await {
                 Ok(()) => ". The step was rolled back".to_owned(),
                 Err(more) => format!(". Rolling back the step also failed: {more}"),
             };

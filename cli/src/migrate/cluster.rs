@@ -69,15 +69,15 @@ impl<'a> Cluster<'a> {
 
     /// Applies a migration step and waits for its goal. A reversible step fails if a Service port that accepted connections before no
     /// longer does.
-    pub(super) async fn take(&self, step: &Step) -> Result<(), String> {
+    pub(super) async fn apply_step(&self, step: &Step) -> Result<(), String> {
         let node = match &step.goal {
             Goal::Proxy(_, node) | Goal::Session(_, node, _) => {
-                self.present().find(|present| present == node)
+                self.present_nodes().find(|present| present == node)
             }
-            _ => self.present().next(),
+            _ => self.present_nodes().next(),
         };
-        let judged = node.filter(|_| step.way_back.is_some());
-        let before = self.reach(judged).await?;
+        let judged = node.filter(|_| step.rollback.is_some());
+        let before = self.probe_connectivity(judged).await?;
         for change in &step.changes {
             self.patch(change).await?;
         }
@@ -86,7 +86,7 @@ impl<'a> Cluster<'a> {
         // A DaemonSet whose pod template is restored restarts its pods one after the other.
         let turns = match &step.goal {
             Goal::Workloads(all)
-                if step.way_back.is_none() && all.iter().any(|w| w.kind == "DaemonSet") =>
+                if step.rollback.is_none() && all.iter().any(|w| w.kind == "DaemonSet") =>
             {
                 self.survey.nodes.len()
             }
@@ -97,7 +97,10 @@ impl<'a> Cluster<'a> {
             .saturating_mul(u32::try_from(turns).unwrap_or(u32::MAX));
         within(limit, async || self.check(&step.goal).await).await?;
         within(MAX_FAILURE_TIME, async || {
-            match before.difference(&self.reach(judged).await?).next() {
+            match before
+                .difference(&self.probe_connectivity(judged).await?)
+                .next()
+            {
                 Some((from, to)) => Err(format!(
                     "connections from {from} to {to} worked before this step, and fail after it"
                 )),
@@ -107,7 +110,7 @@ impl<'a> Cluster<'a> {
         .await
     }
 
-    fn present(&self) -> impl Iterator<Item = &str> {
+    fn present_nodes(&self) -> impl Iterator<Item = &str> {
         let names = self.survey.nodes.iter().map(|node| node.name.as_str());
         names.filter(|name| !self.absent.contains(*name))
     }
@@ -202,7 +205,7 @@ impl<'a> Cluster<'a> {
 
     /// Tests Service connections through a node: from the node itself, from another node, and from this machine. Returns the targets that
     /// accepted.
-    async fn reach(&self, node: Option<&str>) -> Result<Reached, String> {
+    async fn probe_connectivity(&self, node: Option<&str>) -> Result<Reached, String> {
         let Some(node) = self
             .survey
             .nodes
@@ -224,7 +227,7 @@ impl<'a> Cluster<'a> {
                 .into_iter()
                 .map(|to| ("this machine".to_owned(), to)),
         );
-        let neighbour = self.present().find(|other| *other != node.name);
+        let neighbour = self.present_nodes().find(|other| *other != node.name);
         for (from, targets) in [
             (Some(&*node.name), &targets.cluster_ips),
             (neighbour, &node_ports),
@@ -280,7 +283,7 @@ impl<'a> Cluster<'a> {
                     .map_or(Ok(()), |why| Err(format!("node {node}: {why}")))
             }
             Goal::Allocation(class) => {
-                let now = survey::take(self.connection, &self.survey.pool_namespace).await;
+                let now = survey::collect(self.connection, &self.survey.pool_namespace).await;
                 let now = now.map_err(|error| error.to_string())?;
                 let contested = reassigned(&now, class.as_deref()).next();
                 contested.map_or(Ok(()), |one| {
@@ -292,7 +295,7 @@ impl<'a> Cluster<'a> {
             }
             Goal::Announcements(side) => {
                 let mut unannounced = Vec::new();
-                for node in self.present() {
+                for node in self.present_nodes() {
                     unannounced.push(self.announcer(*side, node).await?.unannounced);
                 }
                 // Fail only if every node reports an unannounced Service: a node that may announce nothing cannot tell whether an address

@@ -52,7 +52,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
     let batch = batch.map_err(Error::failed)?;
     notes.retain(|note| !note.message().ends_with("with `ferrolb migrate config`"));
     for problem in batch.problems.iter().flatten().chain(&notes) {
-        crate::log::complain(problem.to_string());
+        crate::log::print_error(problem.to_string());
     }
     let configs = batch.changes.iter().filter_map(|change| match change {
         Change::Upsert(Object::LegacyConfig(config)) => Some(config),
@@ -65,7 +65,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<(), Error> {
     }
     let (converted, errors) = foreign::convert(&values);
     left_out += errors.len();
-    errors.into_iter().for_each(crate::log::complain);
+    errors.into_iter().for_each(crate::log::print_error);
     if !converted.is_empty() {
         text += foreign::HEAD;
         text += &yaml::documents(&converted).map_err(Error::failed)?;
@@ -89,7 +89,7 @@ fn objects(config: &LegacyConfig) -> Result<String, Error> {
     let mut layer2 = BTreeSet::new();
     for pool in &config.pools {
         let old = pool.key.name();
-        let name = unused(&valid(old), &names);
+        let name = unique_name(&valid_name(old), &names);
         if name != old {
             notes += &format!(
                 "# Pool {} is called {name} now: change the annotation metallb.io/address-pool of Services that request it.\n",
@@ -124,11 +124,11 @@ fn objects(config: &LegacyConfig) -> Result<String, Error> {
             "BGPPeer",
             peer.key.name(),
             config,
-            peering::peer(peer, peer.bfd_profile.as_deref().map(valid)),
+            peering::peer(peer, peer.bfd_profile.as_deref().map(valid_name)),
         )),
         BgpObject::Profile(key, profile) => Some(object(
             "BFDProfile",
-            &valid(key.name()),
+            &valid_name(key.name()),
             config,
             peering::profile(profile),
         )),
@@ -164,7 +164,7 @@ fn spec(pool: &IpAddressPool) -> Value {
 }
 
 /// Converts `name` to the closest valid object name (RFC 1123 labels).
-fn valid(name: &str) -> String {
+fn valid_name(name: &str) -> String {
     let allowed = |c: char| match c.to_ascii_lowercase() {
         c if c.is_ascii_alphanumeric() || c == '.' => c,
         _ => '-',
@@ -179,7 +179,7 @@ fn valid(name: &str) -> String {
 }
 
 /// Returns `name`, with a numeric suffix if the name is already in `used`.
-fn unused(name: &str, used: &BTreeSet<String>) -> String {
+fn unique_name(name: &str, used: &BTreeSet<String>) -> String {
     let mut candidates = (2..).map(|n| format!("{name}-{n}"));
     if used.contains(name) {
         candidates.find(|n| !used.contains(n)).unwrap_or_default()

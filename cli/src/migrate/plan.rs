@@ -60,7 +60,7 @@ pub(super) struct Step {
     pub(super) changes: Vec<Change>,
     pub(super) goal: Goal,
     /// The rollback for this migration step. If set, Service connections are tested before and after this step.
-    pub(super) way_back: Option<Box<Step>>,
+    pub(super) rollback: Option<Box<Step>>,
 }
 
 pub(super) fn step(title: impl Into<String>, changes: Vec<Change>, goal: Goal) -> Step {
@@ -68,7 +68,7 @@ pub(super) fn step(title: impl Into<String>, changes: Vec<Change>, goal: Goal) -
         title: title.into(),
         changes,
         goal,
-        way_back: None,
+        rollback: None,
     }
 }
 
@@ -84,7 +84,7 @@ fn reversible(to: Side, step_to: impl Fn(Side) -> Step) -> Step {
         Side::Others => Side::Ferrolb,
     };
     Step {
-        way_back: Some(Box::new(step_to(from))),
+        rollback: Some(Box::new(step_to(from))),
         ..step_to(to)
     }
 }

@@ -54,7 +54,7 @@ impl Session {
     pub(super) async fn open(args: &SessionArgs) -> Result<Self, Error> {
         let connection =
             api::connect(args.kubeconfig.clone().flatten(), args.context.clone()).await?;
-        let survey = survey::take(&connection, METALLB_NAMESPACE).await?;
+        let survey = survey::collect(&connection, METALLB_NAMESPACE).await?;
         let namespace = args.agents_service.namespace();
         let mut own = survey.workloads.clone();
         own.retain(|w| w.program.is_ferrolb() && w.key.namespace() == namespace);
@@ -68,7 +68,7 @@ impl Session {
             None => session.stopped_metallb().map(|w| w.key.namespace()),
         };
         if let Some(pools) = pools {
-            session.survey = survey::take(&session.connection, pools).await?;
+            session.survey = survey::collect(&session.connection, pools).await?;
         }
         survey::read_record(&session.connection, namespace, &mut session.survey).await?;
         // A MetalLB for another class keeps running, so its webhooks must stay on.

@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::status::args::{Scope, Target};
 
 /// Builds the cluster-wide status from the API server.
-pub(crate) fn ask(args: &Target) -> Result<ClusterStatus, Error> {
+pub(crate) fn fetch(args: &Target) -> Result<ClusterStatus, Error> {
     api::runtime()?.block_on(async { gather(&connect(args).await?, &args.scope()).await })
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn connect(args: &Target) -> Result<Connection, Error> {
 
 /// Lists the cluster's objects, and builds the cluster-wide status from them.
 pub(crate) async fn gather(connection: &Connection, args: &Scope) -> Result<ClusterStatus, Error> {
-    let first = collect::lists(&connection.client, &args.pool_namespace).await;
+    let first = collect::list_all(&connection.client, &args.pool_namespace).await;
     let first = first.map_err(|missing| Error::ApiServer {
         server: connection.server.clone(),
         why: missing.join("; "),

@@ -37,7 +37,7 @@ pub(crate) fn main(args: &StatusArgs) -> Result<(), Error> {
         let count = kept_connections(&args.target.socket)?;
         return print(format!("{count}\n").as_bytes());
     }
-    let (shown, well) = look(args)?;
+    let (shown, well) = fetch_and_render(args)?;
     print(shown.as_bytes())?;
     if args.watch {
         return watch(args, shown);
@@ -54,7 +54,7 @@ fn watch(args: &StatusArgs, mut shown: String) -> Result<(), Error> {
     let is_terminal = std::io::stdout().is_terminal();
     loop {
         std::thread::sleep(WATCH_INTERVAL);
-        let (now, _) = look(args)?;
+        let (now, _) = fetch_and_render(args)?;
         if now != shown {
             let before = if is_terminal { CLEAR_SCREEN } else { "\n" };
             print(format!("{before}{now}").as_bytes())?;
@@ -64,31 +64,31 @@ fn watch(args: &StatusArgs, mut shown: String) -> Result<(), Error> {
 }
 
 /// Fetches and renders the status. Also returns whether it is healthy.
-fn look(args: &StatusArgs) -> Result<(String, bool), Error> {
+fn fetch_and_render(args: &StatusArgs) -> Result<(String, bool), Error> {
     let is_shown = |s: &ServiceStatus| {
         let namespace = args.namespace.as_deref();
         namespace.is_none_or(|namespace| s.key.namespace() == namespace)
     };
-    if asks_cluster(&args.target) {
-        let mut status = cluster::ask(&args.target)?;
+    if targets_cluster(&args.target) {
+        let mut status = cluster::fetch(&args.target)?;
         status.services.retain(is_shown);
         let text = show(&status, args.output, table::render_cluster)?;
-        return Ok((text, is_well(&Health::of_cluster(&status))));
+        return Ok((text, is_healthy(&Health::of_cluster(&status))));
     }
     let mut status = node(&args.target.socket)?;
     status.services.retain(|service| is_shown(service));
     let text = show(&status, args.output, table::render)?;
-    Ok((text, is_well(&Health::of_node(&status))))
+    Ok((text, is_healthy(&Health::of_node(&status))))
 }
 
-fn is_well(health: &Health) -> bool {
+fn is_healthy(health: &Health) -> bool {
     health.findings().next().is_none()
 }
 
 /// The JSON status of a node or a cluster, for the web UI.
 pub(crate) fn json(target: &Target) -> Result<String, Error> {
-    if asks_cluster(target) {
-        page_json(&cluster::ask(target)?, Health::of_cluster)
+    if targets_cluster(target) {
+        page_json(&cluster::fetch(target)?, Health::of_cluster)
     } else {
         page_json(&node(&target.socket)?, Health::of_node)
     }
@@ -142,7 +142,7 @@ pub(crate) fn kept_connections(socket: &Path) -> Result<usize, Error> {
 }
 
 /// Whether to query a cluster: the user selected one, or no agent runs here and `$KUBECONFIG` is set.
-pub(crate) fn asks_cluster(args: &Target) -> bool {
+pub(crate) fn targets_cluster(args: &Target) -> bool {
     let named = std::env::var_os("KUBECONFIG").is_some();
     args.names_cluster() || named && args.has_usual_socket() && !args.socket.exists()
 }

@@ -20,8 +20,8 @@ use ferrolb_speaker::snapshot::Status;
 use super::table::{render, render_cluster};
 use super::{Health, Output, node, page_json, show};
 
-fn is_well(status: &NodeStatus) -> bool {
-    super::is_well(&Health::of_node(status))
+fn is_healthy(status: &NodeStatus) -> bool {
+    super::is_healthy(&Health::of_node(status))
 }
 
 pub(crate) fn status() -> NodeStatus {
@@ -116,7 +116,7 @@ fn whatever_is_shown_as_wrong_makes_the_status_not_well() {
         Arc::make_mut(&mut status.services[0]).state = ServiceState::Serving;
         status
     };
-    assert!(is_well(&well()) && !is_well(&status()));
+    assert!(is_healthy(&well()) && !is_healthy(&status()));
     let mut gone = well();
     gone.members[0].state = Status::Dead;
     let mut unsettled = well();
@@ -124,7 +124,7 @@ fn whatever_is_shown_as_wrong_makes_the_status_not_well() {
     let mut troubled = well();
     let cause = Cause::reported("X", "x");
     troubled.problems.push(Problem::new(Subject::Input, cause));
-    assert!([gone, unsettled, troubled].iter().all(|s| !is_well(s)));
+    assert!([gone, unsettled, troubled].iter().all(|s| !is_healthy(s)));
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn a_service_that_another_load_balancer_should_serve_has_its_sentence_until_it_h
     assert!(!render(&status, true).contains("no load balancer of that class"));
     Arc::make_mut(&mut status.services[0]).addresses = [].into();
     assert!(render(&status, true).ends_with("\n  default/web: no load balancer of that class\n"));
-    assert!(is_well(&status), "it is not this load balancer's fault");
+    assert!(is_healthy(&status), "it is not this load balancer's fault");
 }
 
 #[test]

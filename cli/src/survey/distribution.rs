@@ -50,7 +50,7 @@ impl Distribution {
     }
 
     /// A warning that names the operation that would restart a stopped kube-proxy, and how to prevent it.
-    pub(super) fn comeback(&self) -> Option<String> {
+    pub(super) fn restart_warning(&self) -> Option<String> {
         let upgrade = "`kubeadm upgrade` would start kube-proxy again.";
         Some(match self {
             Self::Kubeadm => format!("{upgrade} To prevent that: {DISABLE_ADDON}"),

@@ -95,7 +95,7 @@ pub(crate) struct Survey {
     /// The ValidatingWebhookConfigurations that check MetalLB's kinds.
     pub(crate) webhooks: Vec<Webhook>,
     /// The required CRDs that are not installed.
-    pub(crate) undefined: Vec<String>,
+    pub(crate) missing_crds: Vec<String>,
     /// MetalLB's old ConfigMap exists.
     pub(crate) legacy: bool,
     /// The namespace in which ferrolb looks for pools.
@@ -126,7 +126,7 @@ pub(crate) struct Survey {
     pub(crate) without_peer: Option<(IpAddr, String)>,
     pub(crate) targets: Targets,
     /// The warnings that `migrate undo` prints.
-    pub(crate) way_back: Vec<String>,
+    pub(crate) rollback_warnings: Vec<String>,
 }
 
 /// The workloads of these programs, stopped ones too.

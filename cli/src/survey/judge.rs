@@ -34,7 +34,7 @@ fn running_kube_proxy(survey: &Survey) -> Option<String> {
 
 /// The checks for replacing kube-proxy: whether it would be restarted, and which settings would be lost.
 fn replacement(survey: &Survey) -> [CheckStep; 2] {
-    let comeback = survey.distribution.comeback();
+    let comeback = survey.distribution.restart_warning();
     [
         step("kube-proxy stays disabled", Mark::Warning, comeback),
         settings::check(survey),
@@ -42,8 +42,16 @@ fn replacement(survey: &Survey) -> [CheckStep; 2] {
 }
 
 /// Checks whether ferrolb can be installed now. `is_proxy`: ferrolb is to replace kube-proxy.
-pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Vec<CheckStep> {
-    let mut steps = vec![alone(survey), webhook(survey), proxy(survey, is_proxy)];
+pub(crate) fn before_install(
+    survey: &Survey,
+    is_proxy: bool,
+    class: Option<&str>,
+) -> Vec<CheckStep> {
+    let mut steps = vec![
+        no_other_balancer(survey),
+        webhook(survey),
+        proxy(survey, is_proxy),
+    ];
     steps.extend(replacement(survey).into_iter().filter(|_| is_proxy));
     steps.push(external_ips::check(survey, is_proxy));
     // A running MetalLB keeps serving its own Services.
@@ -51,22 +59,22 @@ pub(crate) fn before(survey: &Survey, is_proxy: bool, class: Option<&str>) -> Ve
         steps.extend(losses::check(survey, class));
     }
     steps.push(losses::announcers(survey, Mark::Warning));
-    steps.push(definitions(survey, Mark::Warning));
+    steps.push(crds_installed(survey, Mark::Warning));
     steps
 }
 
 /// Checks that ferrolb is installed and running.
-pub(crate) fn after(survey: &Survey) -> Vec<CheckStep> {
+pub(crate) fn after_install(survey: &Survey) -> Vec<CheckStep> {
     let is_proxy = running(survey, &[Program::Announcer]).is_empty();
     let mut steps = vec![
-        definitions(survey, Mark::Fault),
+        crds_installed(survey, Mark::Fault),
         ready(survey, "the controllers are ready", &[Program::Controller]),
         ready(
             survey,
             "the nodes are ready",
             &[Program::Node, Program::Announcer],
         ),
-        alone(survey),
+        no_other_balancer(survey),
         webhook(survey),
         proxy(survey, is_proxy),
     ];
@@ -110,7 +118,7 @@ pub(crate) fn takeover(
     replaces_proxy: bool,
 ) -> Vec<CheckStep> {
     let mut steps = vec![
-        definitions(survey, Mark::Fault),
+        crds_installed(survey, Mark::Fault),
         losses::announcers(survey, Mark::Fault),
     ];
     if !running(survey, &METALLB).is_empty() {
@@ -175,8 +183,8 @@ fn record(survey: &Survey) -> CheckStep {
     step(title, Mark::Warning, says)
 }
 
-fn definitions(survey: &Survey, mark: Mark) -> CheckStep {
-    let missing = survey.undefined.join(", ");
+fn crds_installed(survey: &Survey, mark: Mark) -> CheckStep {
+    let missing = survey.missing_crds.join(", ");
     let fault = (!missing.is_empty()).then(|| {
         format!("the cluster is missing {missing}: install the chart, or apply these CRDs from the output of `ferrolb crds`")
     });
@@ -201,7 +209,7 @@ fn ready(survey: &Survey, title: &'static str, programs: &[Program]) -> CheckSte
     step(title, Mark::Fault, fault)
 }
 
-fn alone(survey: &Survey) -> CheckStep {
+fn no_other_balancer(survey: &Survey) -> CheckStep {
     let others = [
         Program::MetalLbSpeaker,
         Program::MetalLbController,
@@ -349,7 +357,7 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
         stays_away,
         settings,
         external_ips::check(survey, true),
-        definitions(survey, Mark::Warning),
+        crds_installed(survey, Mark::Warning),
     ]);
     steps
 }

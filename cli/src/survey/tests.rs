@@ -69,7 +69,7 @@ fn kube_proxy_is_a_fault_if_ferrolb_replaces_it_or_if_it_answers_arp() {
             ))),
             ..Survey::default()
         };
-        let steps = judge::before(&survey, is_proxy, None);
+        let steps = judge::before_install(&survey, is_proxy, None);
         assert_eq!(
             steps.iter().any(|step| step.mark == Mark::Fault),
             is_fault,
@@ -180,7 +180,7 @@ fn a_metallb_with_another_class_or_namespace_is_a_fault_of_a_migration() {
         };
         for steps in [
             judge::migration(&survey, class),
-            judge::before(&survey, true, class),
+            judge::before_install(&survey, true, class),
         ] {
             let fault = steps.iter().find(|step| step.mark == Mark::Fault);
             let is_named = fault.map(|step| expected.is_some_and(|text| step.says.contains(text)));

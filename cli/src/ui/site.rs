@@ -26,7 +26,7 @@ const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
 const STATUS_TTL: Duration = Duration::from_secs(10);
 
 /// The answer for an unknown path. A redirection would reveal the secret path.
-const ELSEWHERE: &str = "The ferrolb web UI has a secret path, which changes at each start. Open the full URL that `ferrolb ui` printed, \
+const NOT_FOUND_BODY: &str = "The ferrolb web UI has a secret path, which changes at each start. Open the full URL that `ferrolb ui` printed, \
  or that the controller logged.\n";
 
 /// The web UI, served at a secret path.
@@ -35,7 +35,7 @@ pub(crate) struct Site {
     base: String,
     /// The cached status as JSON. `None` if no browser has requested it recently.
     status: Mutex<Option<String>>,
-    asked: Notify,
+    requested: Notify,
 }
 
 impl Site {
@@ -45,7 +45,7 @@ impl Site {
         Ok(Arc::new(Self {
             base: format!("/{:016x}{:016x}/", first?, second?),
             status: Mutex::default(),
-            asked: Notify::new(),
+            requested: Notify::new(),
         }))
     }
 
@@ -62,9 +62,12 @@ impl Site {
         F: Future<Output = Result<String, Error>>,
     {
         loop {
-            if timeout(STATUS_TTL, self.asked.notified()).await.is_err() {
+            if timeout(STATUS_TTL, self.requested.notified())
+                .await
+                .is_err()
+            {
                 *self.status() = None;
-                self.asked.notified().await;
+                self.requested.notified().await;
             }
             let error = |error: Error| json!({ "error": error.to_string() }).to_string();
             let mut looking = std::pin::pin!(look());
@@ -96,12 +99,12 @@ impl Site {
             Some("page.css") => http::page("text/css", include_str!("page.css")),
             Some("page.js") => http::page("text/javascript", include_str!("page.js")),
             Some("status.json") => {
-                self.asked.notify_one();
+                self.requested.notify_one();
                 let status = self.status().clone();
                 let waiting = || json!({ "waiting": true }).to_string();
                 http::page("application/json", status.unwrap_or_else(waiting))
             }
-            _ => http::plain(StatusCode::NOT_FOUND, ELSEWHERE),
+            _ => http::plain(StatusCode::NOT_FOUND, NOT_FOUND_BODY),
         }
     }
 }

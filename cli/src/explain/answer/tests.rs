@@ -71,19 +71,19 @@ fn an_answer_that_is_none_is_not_believed() {
         stderr: stderr.into(),
         code: Some(1),
     };
-    let failed = AskError::Failed {
+    let failed = QueryError::Failed {
         why: "no node answers".to_owned(),
     };
     let strange =
         json!({"steps": [{"title": "it is well", "mark": "Good", "says": ""}], "around": []});
     for (output, expected) in [
         (says(b"", "ferrolb: no node\nanswers"), failed),
-        (says(b"<html>", ""), AskError::Unreadable),
+        (says(b"<html>", ""), QueryError::Unreadable),
         (
             says(strange.to_string().as_bytes(), ""),
-            AskError::Unreadable,
+            QueryError::Unreadable,
         ),
-        (printed("Good", "Unknown", "", ""), AskError::Unreadable),
+        (printed("Good", "Unknown", "", ""), QueryError::Unreadable),
     ] {
         assert_eq!(read("a", &output), Err(expected));
     }
@@ -94,9 +94,9 @@ fn an_answer_that_is_none_is_not_believed() {
 
 #[test]
 fn only_an_agent_that_does_not_run_is_a_fault() {
-    let said = complaint(b"ferrolb: the kernel has no IPVS\n");
-    let answer = AskError::Down { said }.of("a");
+    let said = error_message(b"ferrolb: the kernel has no IPVS\n");
+    let answer = QueryError::Down { said }.of("a");
     let expected = "the agent is not running: the kernel has no IPVS";
     assert_eq!((answer.mark, answer.says.as_str()), (Mark::Fault, expected));
-    assert_eq!(AskError::Late.of("a").mark, Mark::Unknown);
+    assert_eq!(QueryError::TimedOut.of("a").mark, Mark::Unknown);
 }

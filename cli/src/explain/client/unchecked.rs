@@ -96,7 +96,7 @@ mod tests {
     use ferrolb_node::internal::status::ServiceState;
 
     use super::*;
-    use crate::explain::answer::AskError;
+    use crate::explain::answer::QueryError;
 
     /// An IPv4 Service that node-2 announces.
     fn service() -> ServiceStatus {
@@ -139,7 +139,7 @@ mod tests {
                     .iter()
                     .map(|title| crate::steps::step(title, Mark::Good, None)),
             ),
-            ..AskError::Late.of(node)
+            ..QueryError::TimedOut.of(node)
         };
         let step = |announcer, other| {
             let answers = [answer("node-2", announcer), answer("node-3", other)];

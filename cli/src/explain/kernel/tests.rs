@@ -92,10 +92,14 @@ fn many_causes_and_names_that_act_on_a_terminal_leave_one_short_line() {
 
 #[test]
 fn what_differs_from_node_to_node_is_shown_for_the_first_of_them() {
-    let why = |port: &str| AskError::Unreached {
+    let why = |port: &str| QueryError::Unreached {
         why: format!("dial {port}"),
     };
-    let answers = [why("1").of("a"), why("2").of("b"), AskError::Late.of("c")];
+    let answers = [
+        why("1").of("a"),
+        why("2").of("b"),
+        QueryError::TimedOut.of("c"),
+    ];
     let says = of_cluster(&answers).says;
     assert!(
         says.starts_with("a and b: the API server cannot run")

@@ -7,7 +7,7 @@ use ferrolb_api::quote::quoted;
 use ferrolb_source::decode::{self, Decoded, METALLB_NAMESPACE};
 use serde_json::{Value, json};
 
-use super::{unused, valid};
+use super::{unique_name, valid_name};
 
 /// The YAML header printed before the converted objects.
 pub(super) const HEAD: &str = "\
@@ -27,7 +27,7 @@ type Spec = Result<Value, String>;
 pub(super) fn convert(values: &[Value]) -> (Vec<Value>, Vec<String>) {
     let (mut names, mut objects, mut errors) = (BTreeSet::new(), Vec::new(), Vec::new());
     for (old, spec) in values.iter().flat_map(pools) {
-        let name = unused(&valid(old), &names);
+        let name = unique_name(&valid_name(old), &names);
         match spec.and_then(|spec| checked(object("IPAddressPool", &name, spec))) {
             Ok(pool) => {
                 objects.push(pool);

@@ -28,7 +28,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const REFUSAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Lists all watched kinds. The error names the lists that were refused or timed out.
-pub(super) async fn lists(client: &Client, namespace: &str) -> Result<Batch, Vec<String>> {
+pub(super) async fn list_all(client: &Client, namespace: &str) -> Result<Batch, Vec<String>> {
     let mut watched = Watched::default();
     namespace.clone_into(&mut watched.namespace);
     let mut source = ClusterSource::new(client, &watched);
@@ -77,12 +77,16 @@ pub(super) async fn reports(
         Ok(found) => (reports.heartbeats, reports.controller) = Some(found).unzip(),
         Err(error) => {
             let refusal = refusal(&error, "list leases.coordination.k8s.io");
-            problems.push(gap("Lease", refusal, UnknownAgents));
+            problems.push(list_problem("Lease", refusal, UnknownAgents));
         }
     }
     match events::warnings(client).await {
         Ok(warnings) => reports.warnings = warnings,
-        Err(error) => problems.push(gap("Event", refusal(&error, "list events"), UnknownReasons)),
+        Err(error) => problems.push(list_problem(
+            "Event",
+            refusal(&error, "list events"),
+            UnknownReasons,
+        )),
     }
     if let Some(namespace) = heartbeat::agents_namespace(first, reports.heartbeats.as_ref()) {
         let permission = format!("list pods in namespace {namespace}");
@@ -105,7 +109,7 @@ fn configures_bgp(change: &Change) -> bool {
 }
 
 /// The problem to report if listing `kind` from the API server failed.
-fn gap(kind: &str, refusal: Refusal, consequence: Consequence) -> Problem {
+fn list_problem(kind: &str, refusal: Refusal, consequence: Consequence) -> Problem {
     Problem::new(Subject::titled(kind), Cause::Api { refusal }).so(consequence)
 }
 
@@ -120,7 +124,7 @@ async fn statuses(
     let list = api.list(&ListParams::default()).await.inspect_err(|error| {
         let crd = format!("{}.{}", kind.plural, kind.group);
         let refusal = refusal_of_custom(error, &format!("list {crd}"), &crd);
-        problems.push(gap(&kind.kind, refusal, UnknownAnnouncers));
+        problems.push(list_problem(&kind.kind, refusal, UnknownAnnouncers));
     });
     let objects = list.into_iter().flatten();
     let all = objects.filter_map(|object| Some((L2Status::of(&object.data)?, object)));

@@ -252,7 +252,7 @@ fn event(uid: &str, reason: &str, at: i64, again: Option<i64>) -> Event {
 #[test]
 fn the_last_event_about_a_service_decides() {
     let amiss = || event("u1", "NoEndpoints", 10, None);
-    let complaint = [(
+    let expected_warnings = [(
         "u1".to_owned(),
         Warning {
             node: "node-1".into(),
@@ -263,7 +263,7 @@ fn the_last_event_about_a_service_decides() {
     .into();
     for well in ["Programmed", "nodeAssigned"] {
         let before = event("u1", well, 5, None);
-        assert_eq!(last_warnings(vec![amiss(), before]), complaint);
+        assert_eq!(last_warnings(vec![amiss(), before]), expected_warnings);
         let after = event("u1", well, 15, None);
         assert_eq!(last_warnings(vec![after, amiss()]), Warnings::new());
         let again = event("u1", well, 5, Some(15));
