@@ -41,8 +41,9 @@ pub(crate) fn have_no_fault(steps: &[CheckStep]) -> bool {
 }
 
 /// The words that begin a remedy after a colon. Agents send plain text, so a remedy can only be recognised by its first word.
-const REMEDIES: &str = "add apply ask change check correct extend give if install keep load make name open put raise remove request \
-                        reserve restart run see set start stop use write";
+const REMEDIES: &str = "add allow apply ask change check choose correct create delete disable extend fix give if install keep load make name \
+                        open pass put raise remove rename replace request reserve restart restore run see set specify start stop upgrade \
+                        use write";
 
 /// Renders one line for each diagnostic step. A title states the good outcome, so a failed step shows the fault instead, with the remedy
 /// below it.

@@ -53,10 +53,7 @@ fn a_node_that_waits_for_the_api_server_stops_when_it_is_asked_to() {
         .unwrap();
     // A process without a handler would end by the signal, and process 1 of a container not at all.
     assert_eq!(node.wait().unwrap().code(), Some(0), "{log}");
-    assert!(
-        log.contains("stopping before the start was complete"),
-        "{log}"
-    );
+    assert!(log.contains("stopping before startup completed"), "{log}");
     drop(connection);
 }
 

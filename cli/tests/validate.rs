@@ -173,7 +173,7 @@ fn a_service_that_would_get_no_address_is_named_unless_only_a_cluster_can_know()
         (ONE, "metallb.io/address-pool: lna", "", "pool lna"),
         (ONE, "", "loadBalancerIP: 192.0.2.200", "in no pool"),
         (ONE, "metallb.io/loadBalancerIPs: nonsense", "", "nonsense"),
-        (ONE, "", "", "no address is left"),
+        (ONE, "", "", "no IP is left"),
         (ONE, "", "loadBalancerClass: example.com/other", ""),
         (BY_LABEL, "", "", ""),
         (BY_LABEL, "", "loadBalancerIP: 192.0.2.200", "in no pool"),
@@ -307,7 +307,7 @@ fn a_file_that_is_not_a_manifest_gets_advice() {
         ("[{hosts: all}]", "Ansible"),
         ("{% if bgp %}\na: b\n{% endif %}", "Jinja"),
         ("{a: b, sops: {mac: c}}", "sops --decrypt"),
-        ("metadata: {name: a}", "say what the object is"),
+        ("metadata: {name: a}", "set the object's kind"),
         (&SERVICE.replace("80", "'${PORT}'"), "flux envsubst"),
     ] {
         check(input, 1, advice);

@@ -251,11 +251,7 @@ impl Collector for Speaker {
                 "Times that another host claimed a VIP that this node announces",
                 counters.conflicts,
             ),
-            (
-                "failures",
-                "Frames and datagrams that could not be sent",
-                counters.failed,
-            ),
+            ("failures", "Frames that could not be sent", counters.failed),
         ] {
             let counter = ConstCounter::new(count);
             let place = encoder.encode_descriptor(name, help, None, counter.metric_type())?;

@@ -86,7 +86,10 @@ mod tests {
         };
         let shown = shown(&text(vec![alone(2), dropped]).unwrap());
         let expected = [
-            ("speaker: node a: it hears none", "open UDP port 7947"),
+            (
+                "speaker: node a: this node receives nothing",
+                "open UDP port 7947",
+            ),
             (
                 "speaker: node a: member b at 192.0.2.7: this node drops",
                 "same key file",

@@ -435,7 +435,7 @@ fn a_service_that_never_had_an_address_is_not_said_to_keep_it() {
     let said = node.allocation(&ObjectKey::new("default", "web")).unwrap();
     assert_eq!(said.reason, Reason::AddressOwned);
     assert!(
-        said.message.ends_with("ask for another address"),
+        said.message.ends_with("request another IP"),
         "{}",
         said.message
     );

@@ -28,8 +28,8 @@ mod peers;
 use clients::{CALM, PACE, SOON, ports};
 
 /// What an agent logs when it leaves out a node, and when it takes it back.
-const LEFT_OUT: &str = "its endpoints are left out";
-const TAKEN_BACK: &str = "no longer left out";
+const LEFT_OUT: &str = "its endpoints are excluded";
+const TAKEN_BACK: &str = "no longer excluded";
 const VICTIM: usize = 2;
 const DNS: SocketAddr = SocketAddr::new(V4.ip(), 53);
 

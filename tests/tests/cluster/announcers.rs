@@ -63,7 +63,7 @@ fn an_administrator_drains_nodes_and_spreads_the_addresses_again_from_elsewhere(
     let node = story.is_answered(WEB);
     for (command, said) in [
         ("drain", "announces no Services"),
-        ("undrain", "takes addresses again"),
+        ("undrain", "can announce VIPs again"),
     ] {
         let (shown, _) = run(&story, command, &[&node]);
         assert!(shown.contains(said), "{shown}");
@@ -72,7 +72,10 @@ fn an_administrator_drains_nodes_and_spreads_the_addresses_again_from_elsewhere(
     let (shown, _) = run(&story, "rebalance", &[]);
     assert!(shown.contains("would move, one after another"), "{shown}");
     let (shown, _) = run(&story, "rebalance", &["--yes"]);
-    assert!(shown.ends_with("They are spread evenly now.\n"), "{shown}");
+    assert!(
+        shown.ends_with("The VIPs are spread evenly now.\n"),
+        "{shown}"
+    );
     let mut nodes: Vec<String> = story.announcers().into_values().collect();
     nodes.sort();
     assert_eq!(nodes, ["node-1", "node-2", "node-3"]);

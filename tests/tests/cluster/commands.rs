@@ -124,7 +124,7 @@ spec:
 fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     needs!("the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb");
     let plane = Plane::start();
-    says(&plane, "check --pre", 0, &["warn   the cluster lacks"]);
+    says(&plane, "check --pre", 0, &["warn   the cluster is missing"]);
     apply(&plane, "before.yaml", &predecessors());
     let waits = [
         "manages Services, so ferrolb leaves their IPs unchanged",
@@ -172,12 +172,17 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     }
     // No kubelet runs here that would end them.
     plane.kubectl(&["delete", "pods", "--all", "-A", "--force"]);
-    says(&plane, "check --pre", 0, &["ok     kube-proxy stays away"]);
+    says(
+        &plane,
+        "check --pre",
+        0,
+        &["ok     kube-proxy stays disabled"],
+    );
     says(
         &plane,
         "check",
         3,
-        &["FAULT  the cluster lacks", "install ferrolb"],
+        &["FAULT  the cluster is missing", "install ferrolb"],
     );
     plane.install();
     // It is the first to ask for the new kinds.
@@ -192,7 +197,7 @@ fn the_commands_that_migrate_check_prints_make_a_cluster_ready_for_ferrolb() {
     apply(&plane, "losses.yaml", LOSSES);
     let losses = [
         "minimum-ttl: 0 is out of range",
-        "give --cluster-cidr=10.42.0.0/16 to the nodes",
+        "give --cluster-cidr=10.42.0.0/16 to the agents",
         "/etc/rancher/rke2/config.yaml",
     ];
     plane.kubectl(&["-n", "kube-system", "delete", "daemonset", "kube-proxy"]);

@@ -174,7 +174,9 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
             .unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         // The last step comes only after six good ones.
-        text.contains("Services are well").then_some(()).ok_or(text)
+        text.contains("Services are healthy")
+            .then_some(())
+            .ok_or(text)
     });
     // The agents' own answers come back: nothing in the API says this.
     wait::expect("the agents say that another proxy serves", SOON, || {

@@ -295,7 +295,7 @@ fn a_deleted_key_is_made_again_and_a_new_one_stays() {
         .output()
         .unwrap();
     assert!(rotated.status.success(), "{rotated:?}");
-    said("has changed: the nodes exchange it");
+    said("has changed: the nodes switch to the new key");
     assert_ne!(key("the new key"), first, "it stays");
 }
 
@@ -337,12 +337,12 @@ fn a_second_controller_takes_over_from_one_that_ends_and_from_one_that_dies() {
     // SIGTERM: the Lease is given up at once.
     let replaces = |next: &Controller, last: &Controller, signal, within: u64| {
         wait::until("the next one waits", SOON, || {
-            next.log().contains("another controller is in charge")
+            next.log().contains("another controller is the leader")
         });
         let (began, lateness) = (Instant::now(), Lateness::start());
         last.signal(signal);
         wait::until("it takes over", SOON, || {
-            next.log().contains("this controller is in charge")
+            next.log().contains("this controller is the leader")
         });
         let (took, limit) = (began.elapsed(), Duration::from_secs(within));
         println!("after {signal}: {took:?}");

@@ -54,15 +54,20 @@ fn explain_names_a_missing_controller_a_missing_api_server_and_a_missing_right()
     needs!("explain_names_a_missing_controller_a_missing_api_server_and_a_missing_right");
     let mut story = Story::begin();
     story.has_announcers();
-    names(&mut story, false, "no Service gets an address", |story| {
-        story
-            .cluster
-            .api()
-            .controller
-            .as_ref()
-            .unwrap()
-            .signal(Signal::SIGTERM);
-    });
+    names(
+        &mut story,
+        false,
+        "no Service gets a load-balancer IP",
+        |story| {
+            story
+                .cluster
+                .api()
+                .controller
+                .as_ref()
+                .unwrap()
+                .signal(Signal::SIGTERM);
+        },
+    );
     names(
         &mut story,
         true,

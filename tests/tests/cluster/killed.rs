@@ -191,7 +191,7 @@ fn no_address_changes_or_is_given_twice_while_controllers_are_killed() {
     let (mut left, mut killed) = (operations, 0);
     while left > 0 {
         let leader = wait::expect("a controller is in charge", SOON, || {
-            let leads = |c: &Controller| c.log().contains("this controller is in charge");
+            let leads = |c: &Controller| c.log().contains("this controller is the leader");
             let leader = controllers.iter().position(leads);
             leader.ok_or_else(|| controllers.iter().map(Controller::log).collect::<String>())
         });

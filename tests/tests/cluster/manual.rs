@@ -239,7 +239,7 @@ impl Reader {
             self.until(&self.script(TROUBLE, "ferrolb explain"), says);
         }
         let from = "ferrolb explain NAMESPACE/NAME --client 172.17.0.100 --kubeconfig";
-        self.until(from, "rp_filter lets them in on eth0");
+        self.until(from, "rp_filter accepts the packets on eth0");
         let asked = [
             "kubectl ",
             "ferrolb explain",
@@ -352,7 +352,7 @@ impl Reader {
 
         self.run("ferrolb migrate apply --yes");
         self.until("kubectl get service late", "172.17.255.");
-        self.until("ferrolb migrate check", "ok     kube-proxy stays away");
+        self.until("ferrolb migrate check", "ok     kube-proxy stays disabled");
         self.run("kubectl -n metallb-system delete deployment/controller daemonset/speaker");
         self.run("kubectl delete validatingwebhookconfiguration --all");
         let failed = self
@@ -360,7 +360,7 @@ impl Reader {
             .unwrap_err();
         assert!(
             failed.contains("kube-proxy does not serve")
-                && failed.contains("The step was taken back"),
+                && failed.contains("The step was rolled back"),
             "{failed}"
         );
         self.answer(address, 1);

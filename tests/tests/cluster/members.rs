@@ -49,7 +49,10 @@ fn a_node_whose_port_is_blocked_is_named_in_the_status_of_the_cluster() {
     node.netns().nft(
         "table ip firewall { chain input { type filter hook input priority 0; udp dport 7947 drop; }; }",
     );
-    let says = format!("node {}: it hears none of the other members", node.name);
+    let says = format!(
+        "node {}: this node receives nothing from any other member",
+        node.name
+    );
     wait::expect("the status names the node and the port", SOON, || {
         let shown = status(&story, &[]);
         let mut lines = shown.lines();

@@ -234,7 +234,7 @@ fn who_may_only_look_sees_the_status_of_the_cluster() {
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
-    let missing = "the right to get and create pods/exec in namespace ferrolb-system";
+    let missing = "RBAC permission to get and create pods/exec in namespace ferrolb-system";
     assert!(text.contains(missing), "{output:?}");
     assert_eq!(output.status.code(), Some(0), "{text}");
 }

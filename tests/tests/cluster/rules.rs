@@ -338,7 +338,7 @@ fn each_rule_of_allocation_holds() {
     let _controller = Controller::start(&r.0, "controller");
     r.shows("default/nowhere", "");
     // The pool with the typo has no previous version now.
-    r.waits("team/typo", "has a mistake");
+    r.waits("team/typo", "annotations is invalid");
     r.shows("default/tcp", "198.51.100.20");
     r.pool("one", "198.51.100.20/32", none(), none());
     r.has(
@@ -422,7 +422,7 @@ fn a_controller_that_slept_through_its_term_writes_nothing_when_it_wakes() {
     assert_eq!(given(), ["192.0.2.10", "192.0.2.11", "192.0.2.12"]);
     sleeper.signal(Signal::SIGCONT);
     wait::until("it knows of its successor", SOON, || {
-        sleeper.log().contains("another controller is in charge")
+        sleeper.log().contains("another controller is the leader")
     });
     let writes = plane.writes(WRITER);
     let of_services = writes.iter().filter(|w| w.resource() == "services/status");

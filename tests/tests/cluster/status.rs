@@ -92,6 +92,6 @@ fn the_cluster_status_shows_maintenance_and_why_an_agent_pod_does_not_run() {
     shows(
         &story,
         3,
-        &["node new is not heard: the agent pod is in state ImagePullBackOff"],
+        &["node new is not responding: the agent pod is in state ImagePullBackOff"],
     );
 }

@@ -312,8 +312,8 @@ fn what_the_other_modes_of_kube_proxy_leave_is_named_and_removed() {
     let to = SocketAddr::from((inside.unwrap(), 80));
     let ask = || node.run(move || http(to, Ask::default()));
     for (mode, counted, named) in [
-        ("nftables", "tables of nftables", "kube-proxy"),
-        ("iptables", "chains of iptables", "KUBE-SVC-"),
+        ("nftables", "nftables tables", "kube-proxy"),
+        ("iptables", "iptables chains", "KUBE-SVC-"),
     ] {
         stop(&mut cluster);
         ferrolb_on(&node, &["cleanup", "--state", &state]);

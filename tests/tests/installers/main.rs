@@ -238,7 +238,7 @@ fn a_node_on_which_connections_fail_is_put_back(site: &Site) {
         .try_at(ADMIN, &format!("{APPLY} --yes --trust-firewall"))
         .unwrap_err();
     println!("{said}");
-    assert!(said.contains("worked before this step") && said.contains("was taken back"));
+    assert!(said.contains("worked before this step") && said.contains("was rolled back"));
     assert_eq!(replaced_pods(site), pods);
     site.at("a", "iptables --policy FORWARD ACCEPT");
     undo(site, &pods);

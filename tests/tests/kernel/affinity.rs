@@ -404,7 +404,7 @@ fn a_node_that_cannot_remember_more_clients_says_so_and_makes_room() {
             forged.join(", ")
         ));
     }
-    named(&solo, "than this node can remember", || {
+    named(&solo, "than this node can track", || {
         drop(ask(client, None, balancer))
     });
     wait::expect("the client is remembered", LONG, || {
@@ -426,7 +426,7 @@ fn ipvs_only_connections_that_others_mark_are_served_and_named_only_if_they_have
         Need::Only(Datapath::Ipvs),
         Need::Ferrolb
     );
-    const WORDS: &str = "a rule of somebody else marks connections";
+    const WORDS: &str = "a third-party rule marks connections";
     let solo = start("affinity-marked", 600, "");
     let (client, node) = (&solo.client.netns, solo.node.netns());
     let [balancer, node_port, _] = addresses(&solo)[0];

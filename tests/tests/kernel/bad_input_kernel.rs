@@ -171,7 +171,7 @@ fn the_folder_goes_and_comes_back(solo: &Solo, load: Load) -> Load {
     wait::expect("a problem with the folder", RELOAD_TIMEOUT, || {
         let all = problems(solo)?;
         match all.as_slice() {
-            [one] if one.to_string().contains("manifests folder") => Ok(()),
+            [one] if one.to_string().contains("manifests directory") => Ok(()),
             _ => Err(format!("{all:?}")),
         }
     });

@@ -199,7 +199,7 @@ fn a_node_says_why_it_has_no_session_and_rejects_the_rest_of_its_aggregate() {
         Router::bird(&site.lan, &[("time 1, 10", "time 0, 0")]),
         router::client(&site.lan),
     );
-    explains(&site, "Make myASN the number that the router expects");
+    explains(&site, "Set myASN to the ASN that the router expects");
     site.manifests
         .write("bfd.yaml", &router::documented("kind: BFDProfile"));
     with(&site, json!({"bfdProfile": "quick"}));

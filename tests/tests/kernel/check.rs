@@ -30,7 +30,7 @@ fn a_machine_is_checked_before_a_node_runs_there_and_while_its_ports_are_taken()
     let (code, said) = check(&solo);
     assert_eq!(code, Some(3), "{said}");
     assert!(
-        said.contains("FAULT  another program has TCP 10256"),
+        said.contains("FAULT  another process is using TCP 10256"),
         "{said}"
     );
     let said = solo.ferrolb(&["check", "--proxy=none"]).stdout;

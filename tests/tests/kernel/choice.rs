@@ -245,7 +245,7 @@ fn nftables_only_wrr_follows_weights_and_schedulers_that_count_connections_fall_
             "rr",
             &few,
             &halves,
-            Some("its endpoints have different weights"),
+            Some("the Service's endpoints have different weights"),
         ),
         ("lc", &few, &halves, Some(" rr is used")),
         ("wlc", &few, &few, Some(" wrr is used")),

@@ -310,7 +310,7 @@ fn external_ips_of_a_tenant_take_nobodys_address() {
             "{told}"
         );
         assert!(
-            told.contains("Service kube-system/lb as its load-balancer address"),
+            told.contains("Service kube-system/lb as its load-balancer IP"),
             "{told}"
         );
         let told = scene.problems(node, "a-tenant/host");

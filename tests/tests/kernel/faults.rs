@@ -152,11 +152,14 @@ fn explain_names_each_fault_of_the_kernel_in_time() {
     };
     names(&solo, 0, sysctl, || node.sysctl(sysctl, "0").unwrap());
     if Datapath::current() == Datapath::Ipvs {
-        names(&solo, 0, "removed or replaced virtual servers", || {
+        names(&solo, 0, "removed or replaced IPVS virtual servers", || {
             drop(node.sh("ipvsadm", &["-C"]))
         });
     }
-    names(&solo, 0, "removed or replaced the nftables table", || {
-        node.nft("flush ruleset")
-    });
+    names(
+        &solo,
+        0,
+        "removed or replaced ferrolb's nftables table",
+        || node.nft("flush ruleset"),
+    );
 }

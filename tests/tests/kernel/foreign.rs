@@ -415,9 +415,7 @@ fn a_node_reaches_services_from_a_new_address_whose_default_route_comes_later() 
     ));
     // IPv6 comes first from then on, because only that address is still the one that was given.
     wait::until("the node has looked", timeout, || {
-        solo.node
-            .agent_log()
-            .contains("this node has other addresses")
+        solo.node.agent_log().contains("this node's IPs changed")
     });
     netns.ip(&format!("route add default via {}\n", solo.client.v4));
     wait::expect("all answer", timeout, || all_answer(&solo, inside));

@@ -225,17 +225,17 @@ fn a_roll_out_under_local_keeps_connections_and_their_errors_and_drain_waits_for
 
     let said = drain(&site, 0, &[]).unwrap();
     assert!(
-        said.contains("\n2 connections still pass the node"),
+        said.contains("\n2 connections still pass through the node"),
         "{said}"
     );
     let said = drain(&site, 0, &["--wait", "--timeout=1"]).unwrap_err();
-    assert!(said.contains("A greater --timeout"), "{said}");
+    assert!(said.contains("Increase --timeout"), "{said}");
     for flow in flows {
         crate::direct::assert_learns_the_mtu(flow, &site.endpoints[0].pod.netns);
     }
     let said = drain(&site, 0, &["--wait"]).unwrap();
     assert!(
-        said.ends_with("No connection of its former addresses passes it.\n"),
+        said.ends_with("No connections to its former VIPs pass through the node.\n"),
         "{said}"
     );
     stop(&mut site.nodes[0]);
@@ -331,7 +331,7 @@ fn nftables_only_a_node_without_the_capability_or_with_the_switch_resets_as_befo
         );
         let log = site.nodes[1].agent_log();
         assert_eq!(
-            log.matches("lacks CAP_NET_ADMIN").count(),
+            log.matches("is missing CAP_NET_ADMIN").count(),
             warnings,
             "{log}"
         );

@@ -70,7 +70,7 @@ fn chains_of_kube_proxy_in_iptables_legacy_are_named_and_removed_and_all_other_r
     };
     let named = said().unwrap();
     assert!(
-        named.contains("kube-proxy left 6 chains of iptables"),
+        named.contains("kube-proxy left 6 iptables chains"),
         "{named}"
     );
 

@@ -32,7 +32,7 @@ fn a_router_gets_routes_only_from_the_nodes_that_serve_best() {
     site.start();
     wait::expect("the node without a pod network yields", SOON, || {
         let (Ok(said) | Err(said)) = site.nodes[2].command(&site.setup, &["explain", "tcp"]);
-        said.contains("other nodes serve it better")
+        said.contains("better-placed nodes announce the VIP")
             .then_some(())
             .ok_or(said)
     });

@@ -121,12 +121,12 @@ fn replies_that_leave_by_another_interface_are_named_and_the_printed_commands_cu
     let expected = match Datapath::current() {
         Datapath::Ipvs => {
             node.sh("ipvsadm", &["--set", "77", "0", "0"]);
-            "IPVS forgets them after 77 s"
+            "IPVS expires them after 77 s"
         }
         Datapath::Nftables => {
             node.sysctl("net/netfilter/nf_conntrack_tcp_timeout_established", "77")
                 .unwrap();
-            "conntrack forgets them after 77 s"
+            "conntrack expires them after 77 s"
         }
     };
     for (command, is_said) in [("explain web", false), ("explain web -o wide", true)] {

@@ -104,7 +104,7 @@ fn ipvs_only_a_scheduler_of_a_service_and_weights_of_its_endpoints_are_followed_
         wait::until(as_what, SOON, || listed(&solo, as_what) == weights);
         wait::expect("weights without effect are named", SOON, || {
             let shown = solo.node.status_text(&solo.setup)?;
-            (shown.contains("its endpoints have different weights") == is_named)
+            (shown.contains("the Service's endpoints have different weights") == is_named)
                 .then_some(())
                 .ok_or(shown)
         });

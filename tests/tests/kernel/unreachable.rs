@@ -203,7 +203,7 @@ fn a_node_that_is_cut_off_loses_its_share_and_its_udp_flows_and_keeps_its_connec
     let explained = first.command(&site.setup, &["explain", "tcp"]);
     let explained = explained.unwrap_or_else(|text| text);
     assert!(
-        explained.contains(&format!("leave out {pod} and ")),
+        explained.contains(&format!("exclude {pod} and ")),
         "{explained}"
     );
     let get = || http_text(([127, 0, 0, 1], 10249).into(), "/metrics", Ask::default());

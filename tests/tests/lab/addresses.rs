@@ -146,8 +146,7 @@ fn a_range_with_the_addresses_of_nodes_gives_them_to_nobody() {
     wait::expect("the pool and the Service say why", WHILE, || {
         let of_pool = problems(&cluster, "node-1", "metallb-system/nodes")?;
         let of_service = problems(&cluster, "node-1", "default/asks")?;
-        let named =
-            format!("{node} belongs to Node node-2. From now on no Service gets these addresses");
+        let named = format!("{node} belongs to Node node-2. From now on no Service gets these IPs");
         if of_pool.iter().any(|p| p.contains(&named)) && of_service.len() == 1 {
             Ok(())
         } else {
@@ -176,7 +175,7 @@ fn addresses_that_only_one_node_knows_to_be_taken_are_given_to_no_service() {
     routes.netns().ip(&route);
     has.netns().ip(&format!("addr add {second}/16 dev eth0\n"));
     let right = [
-        format!("{gateway} belongs to a gateway in the routes of the nodes"),
+        format!("{gateway} belongs to a gateway in the nodes' routes"),
         format!("{second} belongs to Node {}", has.name),
     ];
     cluster.start();
@@ -210,7 +209,7 @@ fn a_host_that_takes_an_announced_address_is_named_by_its_ethernet_address() {
     let client = &cluster.client.netns;
     client.ip(&format!("addr add {WEB}/32 dev eth0\n"));
     let right = format!(
-        "a host with the Ethernet address {}, which belongs to no known member, claims this address too",
+        "a host with MAC address {}, which belongs to no known member, claims this VIP too",
         mac(client, "eth0")
     );
     let web = WEB.to_string();

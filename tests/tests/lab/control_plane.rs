@@ -69,7 +69,7 @@ fn the_first_machine_holds_the_address_alone_and_then_the_best_server_does() {
     );
     std::fs::rename(&key, &elsewhere).unwrap();
     machines.start(1);
-    says(&machines, 1, "explain", (3, "waits for its key"));
+    says(&machines, 1, "explain", (3, "waiting for the shared key"));
     std::fs::rename(&elsewhere, &key).unwrap();
     machines.expect_holder(&[1]);
     says(
@@ -78,7 +78,7 @@ fn the_first_machine_holds_the_address_alone_and_then_the_best_server_does() {
         "explain",
         (
             3,
-            "https://127.0.0.1:6443/readyz takes no connection (connection refused)",
+            "https://127.0.0.1:6443/readyz does not accept connections (connection refused)",
         ),
     );
     let servers = machines.serve(500);
@@ -112,9 +112,9 @@ fn the_first_machine_holds_the_address_alone_and_then_the_best_server_does() {
 
     says(&machines, 2, "drain --timeout 3", (1, "no other node can"));
     servers[1].answer(200);
-    says(&machines, 2, "drain", (0, "announces no addresses"));
+    says(&machines, 2, "drain", (0, "announces no VIPs"));
     reaches(&machines, machines.expect_holder(&[1]));
-    says(&machines, 2, "undrain", (0, "takes addresses again"));
+    says(&machines, 2, "undrain", (0, "can announce VIPs again"));
     servers[0].answer(200);
     says(
         &machines,
@@ -241,7 +241,7 @@ fn it_takes_over_from_another_program_and_members_are_added_and_removed() {
         &machines,
         0,
         "status",
-        (0, "tcp://127.0.0.1:9345 takes no connection"),
+        (0, "tcp://127.0.0.1:9345 does not accept connections"),
     );
     close(1);
 }
@@ -330,7 +330,7 @@ fn a_bad_kubeconfig_is_named_and_makes_no_server_unready() {
         (
             "kubernetes",
             "exec: {command: 'false'}",
-            "runs no plugin",
+            "do not run credential plugins",
             "Listening",
         ),
         ("kubernetes", "token: good", "Ready", "Ready"),
@@ -588,7 +588,7 @@ endpoints: [{addresses: [172.17.0.100]}]
         .netns
         .ip("route add unreachable 172.17.0.100");
     let _agents = agents(&machines, 2, &format!("{POOL}{SERVICE}{slice}"));
-    let failure = "https://172.17.0.100:6443/readyz answers with the status 500";
+    let failure = "https://172.17.0.100:6443/readyz returns HTTP status 500";
     agent_says(&machines, &["status"], &["0/1", failure]);
     agent_says(
         &machines,

@@ -166,7 +166,8 @@ fn split_and_heal(is_silent: bool) {
     connect("br0");
     if is_silent {
         wait::until("it notices that it cannot send", WHILE, || {
-            node.agent_log().contains("do not receive what it sends")
+            node.agent_log()
+                .contains("do not receive this node's messages")
         });
         node.silence(false);
     }

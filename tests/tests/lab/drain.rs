@@ -78,7 +78,7 @@ fn a_drained_node_hands_its_address_over_while_it_is_answered() {
     assert!(drained.status.success(), "{}", text(&drained.stderr));
     assert_eq!(
         text(&drained.stdout),
-        "This node announces no addresses.\nNo connection of its former addresses passes it.\n"
+        "This node announces no VIPs.\nNo connections to its former VIPs pass through the node.\n"
     );
     let heir = wait::expect("the others agree", WHILE, || cluster.announcer(WEB.into()));
     assert_ne!(heir, owner);
@@ -149,7 +149,7 @@ fn addresses_leave_a_node_whose_other_proxy_does_not_serve() {
         let shown = cluster.node(&owner).status_text(&cluster.setup)?;
         Ok::<_, String>((shown.contains(text), shown))
     };
-    let reason = "the other proxy on this machine says that it does not serve";
+    let reason = "the other service proxy on this node is unhealthy";
     wait::expect("the node says why", WHILE, || {
         says(reason).and_then(|(said, shown)| said.then_some(()).ok_or(shown))
     });
@@ -169,8 +169,7 @@ fn an_address_that_no_other_node_can_announce_stays_on_a_drained_node() {
     let drained = run(&cluster, "drain", "node-3", &["--timeout", "2"]);
     assert_eq!(drained.status.code(), Some(1));
     let said = text(&drained.stderr);
-    let expected =
-        format!("This node still announces addresses ({INGRESS}), probably because no other");
+    let expected = format!("This node still announces VIPs ({INGRESS}), probably because no other");
     assert!(said.contains(&expected), "{said}");
     assert_eq!(cluster.announcer(INGRESS.into()).unwrap(), "node-3");
     one_mac(&cluster, INGRESS).unwrap();
@@ -246,7 +245,7 @@ fn addresses_are_spread_evenly_when_somebody_asks_for_it() {
     );
     let done = run(&cluster, "rebalance", "node-2", &["--yes"]);
     assert!(done.status.success(), "{}", text(&done.stderr));
-    assert!(text(&done.stdout).ends_with("They are spread evenly now.\n"));
+    assert!(text(&done.stdout).ends_with("The VIPs are spread evenly now.\n"));
     let (heard, late) = (questions.finish(), lateness.so_far());
     let silence = longest_silence(&heard);
     assert!(silence < GAP + late, "{silence:?}");

@@ -72,7 +72,7 @@ const IN_MANIFESTS: [(&str, &str, &str); 17] = [
     (
         "172.17.255.10-172.17.255.20",
         "172.17.255.15/32",
-        "no address is left for it in lan",
+        "no IP is left for the Service in lan",
     ),
     (
         "{ipAddressPools: [lan]}",
@@ -117,7 +117,7 @@ const IN_MANIFESTS: [(&str, &str, &str); 17] = [
     (
         "{name: web, namespace: default}",
         "{name: web, annotations: {metallb.io/address-pool: lab}}",
-        "it asks for pool lab",
+        "the Service requests pool lab",
     ),
     (
         "labels: {app: web}",

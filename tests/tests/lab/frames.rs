@@ -193,7 +193,7 @@ fn an_address_is_not_free_while_its_probes_cannot_leave() {
     scene.start();
     wait::until("the log says why", WHILE, || {
         let log = scene.node.agent_log();
-        log.contains("the kernel does not take them")
+        log.contains("the kernel rejects the frames")
     });
     scene.has_reason("AddressUnchecked");
     // The probes that wait are lost with the link.

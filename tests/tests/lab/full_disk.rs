@@ -95,7 +95,7 @@ fn a_full_disk_of_the_elected_node_does_not_stop_allocation_and_is_reported() {
         a_new_service_gets_an_address(&cluster, name);
     }
     let folder = cluster.folder().join("node-1/state");
-    let object = format!("State folder {}", folder.display());
+    let object = format!("State directory {}", folder.display());
     wait::expect("node-1 says what is wrong", WHILE, || {
         match said_of(&cluster, 0, &object)?.as_slice() {
             [one] if one.contains("No space left on device") => Ok(()),

@@ -13,7 +13,7 @@ use ferrolb_tests::{need, wait};
 
 const WHILE: Duration = Duration::from_secs(30);
 const ADDRESSES: usize = 3;
-const ALONE: &str = "hears none of the other members";
+const ALONE: &str = "receives nothing from any other member";
 
 macro_rules! needs {
     ($test:expr) => {
@@ -138,7 +138,7 @@ fn addresses_leave_a_port_that_passes_nothing_and_members_know_each_other_on_a_s
     };
     let before = crowd.owners.clone();
     let node = moves(&mut crowd, cut);
-    let text = "interface eth0: it has a carrier, but members that reach its LAN";
+    let text = "interface eth0: the interface has a carrier, but members that reach its LAN";
     says(&crowd, node, text, true);
     let port = &crowd.nodes[node].host.port;
     crowd
@@ -179,7 +179,7 @@ fn a_node_behind_a_router_announces_nothing_and_says_why_if_no_other_is_left() {
         setup.members[2].1 = Ipv4Addr::new(192, 0, 2, 3).into();
     });
     crowd.nodes[..2].iter_mut().for_each(Node::drop_agent);
-    says(&crowd, 2, "or hears a member that has", true);
+    says(&crowd, 2, "or reaches a member in that subnet", true);
     says(&crowd, 2, " Serving", false);
 }
 
@@ -253,7 +253,7 @@ fn an_interface_without_an_address_takes_over_when_the_other_members_end_later()
     let (owner, _, addresses) = crowd.fullest();
     only_answerer(&crowd, owner, "eth0", addresses[0]);
     moves(&mut crowd, |lan, node| lan.unplug(&node.host));
-    says(&crowd, owner, "nothing arrives at this node", true);
+    says(&crowd, owner, "this node receives no traffic", true);
     for other in (0..3).filter(|node| *node != owner) {
         crowd.nodes[other].drop_agent();
     }
@@ -267,7 +267,12 @@ fn without_the_members_switch_a_second_lan_is_served_and_survives_a_death() {
     set_ports(&crowd.lan, &crowd.nodes, "down");
     for node in 0..3 {
         says(&crowd, node, ALONE, true);
-        says(&crowd, node, "eth1: the members talk through it", true);
+        says(
+            &crowd,
+            node,
+            "eth1: the interface for member traffic has no carrier",
+            true,
+        );
     }
     crowd.calm();
     one_answerer_each(&crowd);

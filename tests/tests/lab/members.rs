@@ -79,7 +79,7 @@ fn nodes_that_do_not_hear_each_other_name_the_port_to_open() {
     for (node, other, port) in [(0, "node-2", 7947), (1, "node-1", 7950)] {
         let object = format!("node node-{}", node + 1);
         let text = format!(
-            "hears none of the other members ({other}), so each of them may announce the same addresses: if their agents run, open UDP port {port} "
+            "receives nothing from any other member ({other}), so several nodes may announce the same VIPs: if their agents are running, open UDP port {port} "
         );
         complains(&cluster, node, &setups[node], &object, &text);
     }
@@ -164,8 +164,8 @@ fn takes_nothing(how: &Blocked) {
         }
     });
     let text = match how {
-        Blocked::Members | Blocked::BothWays => "hears none of the other members",
-        Blocked::Everything => "nothing arrives at this node from the network",
+        Blocked::Members | Blocked::BothWays => "receives nothing from any other member",
+        Blocked::Everything => "this node receives no traffic",
     };
     let object = format!("node {isolated}");
     let setup = cluster.setup.clone();
@@ -329,7 +329,7 @@ fn a_member_that_some_or_all_do_not_hear_is_named() {
         third.host.v4
     ));
     let object = format!("node {}", first.name);
-    let nothing = "it receives nothing from members that are alive";
+    let nothing = "this node receives nothing from live members";
     let text = format!("{nothing} ({})", third.name);
     complains(&cluster, 0, &setup, &object, &text);
     first.netns().nft("delete table ip firewall");
@@ -345,7 +345,7 @@ fn a_member_that_some_or_all_do_not_hear_is_named() {
         "table ip firewall { chain output { type filter hook output priority 0; udp dport 7947 drop; }; }",
     );
     complains(&cluster, 0, &setup, &object, &text);
-    let text = "receive nothing from it, so they may notice a failure late: open UDP port 7947 from this node to them";
+    let text = "receive nothing from this node, so they may detect a failure late: open UDP port 7947 from this node to them";
     let object = format!("node {}", third.name);
     complains(&cluster, 2, &setup, &object, text);
     third.netns().nft("delete table ip firewall");
@@ -439,7 +439,7 @@ fn a_key_is_exchanged_without_a_restart_and_no_address_goes_unanswered() {
         std::fs::write(&setup.key_file, format!("{}\n", "4d".repeat(32))).unwrap();
         wait::expect("the node reads the new key", WHILE, || {
             let log = cluster.nodes[node].agent_log();
-            let said = log.contains("the key of the members has changed");
+            let said = log.contains("the shared key has changed");
             said.then_some(()).ok_or(log)
         });
         // Longer than a member may be silent.
@@ -475,7 +475,13 @@ fn a_port_that_another_process_has_is_named() {
         .run(move || std::net::UdpSocket::bind((address, 7947)).unwrap());
     cluster.nodes[0].start_agent(&setup);
     let object = format!("UDP {address} port 7947");
-    complains(&cluster, 0, &setup, &object, "another process has the port");
+    complains(
+        &cluster,
+        0,
+        &setup,
+        &object,
+        "another process is using the port",
+    );
     drop(taken);
     // The node opens it as soon as it can.
     cluster.nodes[1].start_agent(&setup);

@@ -378,13 +378,14 @@ fn a_node_that_hears_nobody_is_named_with_the_port_to_open_while_its_agent_runs(
     let alone = r#"[{"Alone": {"node": "node-2", "members": ["node-1"], "port": 7947}}]"#;
     let text = problems("node-2", 7, alone);
     assert!(
-        text.starts_with("  speaker: node node-2: it hears none of the other members (node-1)")
-            && text.contains("open UDP port 7947"),
+        text.starts_with(
+            "  speaker: node node-2: this node receives nothing from any other member (node-1)"
+        ) && text.contains("open UDP port 7947"),
         "{text}"
     );
     assert_eq!(
         problems("node-2", 600, alone),
-        "  the agent of node node-2 is not heard: check the node, and the agent's pod there\n"
+        "  the agent on node node-2 is not responding: check the node and its agent pod\n"
     );
     assert_eq!(problems("stranger", 7, alone), "", "there is no such node");
     assert_eq!(problems("node-2", 7, "[{\"Alone\": "), "");

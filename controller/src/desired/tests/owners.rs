@@ -52,7 +52,7 @@ fn a_range_of_cluster_ips_or_pods_is_not_given_and_its_end_is_found_at_once() {
     assert_eq!(has(&d, "a/1"), "10.128.0.0");
     assert!(
         problem_of_pool(&d).contains(
-            "spec.addresses: 10.0.0.1-10.127.255.255 belongs to the range of ClusterIPs 10.0.0.0/9. From now on no Service gets these addresses"
+            "spec.addresses: 10.0.0.1-10.127.255.255 belongs to the Service CIDR 10.0.0.0/9. From now on no Service gets these IPs"
         ),
         "{d:?}"
     );
@@ -73,7 +73,7 @@ fn the_pool_is_warned_about_with_the_names_of_the_owners() {
     );
     s.apply(&put_pool(pool("p", "10.0.0.1-10.0.0.9")));
     let d = first(&s);
-    let text = "10.0.0.4 belongs to Node n4 and 1 more (`ferrolb status -o json` names them). From now on no Service gets these addresses";
+    let text = "10.0.0.4 belongs to Node n4 and 1 more (`ferrolb status -o json` names them). From now on no Service gets these IPs";
     assert!(problem_of_pool(&d).contains(text), "{d:?}");
     let json = serde_json::to_value(&d.problems).expect("it has a form in JSON");
     let last = &json[0]["cause"]["owned"][4];
@@ -295,7 +295,7 @@ fn a_range_of_the_api_server_is_not_given_from_while_it_exists() {
     let d = first(&s);
     assert_eq!(has(&d, "a/1"), "10.0.0.4");
     assert!(
-        problem_of_pool(&d).contains("belongs to the range of ClusterIPs 10.0.0.0/30"),
+        problem_of_pool(&d).contains("belongs to the Service CIDR 10.0.0.0/30"),
         "{d:?}"
     );
     // A wider range keeps newcomers away only.
@@ -344,7 +344,7 @@ fn a_pool_that_is_full_of_addresses_of_others_says_whose_they_are() {
         ),
         (
             put(service("z/cloud").class("other").shown("10.0.0.1")),
-            "Service z/cloud as its load-balancer address",
+            "Service z/cloud as its load-balancer IP",
         ),
     ] {
         let one = range_with_one_address();
@@ -405,7 +405,7 @@ fn a_service_that_asks_for_an_address_of_somebody_else_hears_whose_it_is_even_ou
         (
             "a/2",
             Reason::AddressOwned,
-            "belongs to Service z/cloud as its load-balancer address",
+            "belongs to Service z/cloud as its load-balancer IP",
         ),
         ("a/3", Reason::OutsidePools, "is in no pool: add it to one"),
     ] {

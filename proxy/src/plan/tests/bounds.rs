@@ -91,7 +91,7 @@ fn owners() -> Vec<(&'static str, Vec<Change>, &'static str)> {
         (
             "load balancer",
             vec![upsert_service(&vip)],
-            "Service default/victim as its load-balancer address",
+            "Service default/victim as its load-balancer IP",
         ),
         ("pod", pods.to_vec(), "a pod"),
         (
@@ -102,12 +102,12 @@ fn owners() -> Vec<(&'static str, Vec<Change>, &'static str)> {
         (
             "pods of a node",
             vec![Change::Upsert(Object::Node(range.into()))],
-            "the range of pods",
+            "the pod CIDR",
         ),
         (
             "pods of the cluster",
             vec![Change::Upsert(Object::ProxyConfig(Box::new(cluster)))],
-            "the range of pods",
+            "the pod CIDR",
         ),
         ("API server", api.to_vec(), "the API server"),
     ]
@@ -189,7 +189,7 @@ fn configured_api_servers_and_the_range_of_cluster_ips_are_never_taken() {
     is_refused(&protected, "protected", "the API server");
     let mut range = harness(|c| c.service_cidrs = both.map(Into::into).to_vec());
     range.change(served(&tenant(), &["a1"]));
-    is_refused(&range, "range", "the range of ClusterIPs");
+    is_refused(&range, "range", "the Service CIDR");
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_gateway_is_given_up_when_a_route_leads_through_it_and_taken_when_none_does(
     let gateways = BTreeSet::from([ip(ADDR), six(ip(ADDR))]);
     harness.kernel.around.as_mut().unwrap().gateways = gateways;
     harness.audit();
-    is_refused(&harness, "gateway", "a gateway in the routes of the nodes");
+    is_refused(&harness, "gateway", "a gateway in the nodes' routes");
     harness.kernel.around.as_mut().unwrap().gateways.clear();
     harness.audit();
     assert_eq!(refusals(&harness, "tenant"), []);
