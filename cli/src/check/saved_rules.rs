@@ -60,6 +60,6 @@ mod tests {
             b"# \xe4\r\ntable netdev ferrolb_direct {\r\n}\r\n",
         );
         let says = check(etc.path()).unwrap().says;
-        assert!(says.contains("nftables.d/saved.nft holds"), "{says}");
+        assert!(says.contains("nftables.d/saved.nft contains"), "{says}");
     }
 }

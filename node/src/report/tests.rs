@@ -205,7 +205,7 @@ fn a_station_that_claims_many_addresses_is_one_problem() {
     assert_eq!(problems.len(), 2, "{problems:?}");
     assert!(
         problems[0].contains("192.0.2.1: ")
-            && problems[0].ends_with("The same is true of 198 more addresses"),
+            && problems[0].ends_with("The same is true of 198 more VIPs"),
         "{problems:?}"
     );
     assert!(problems[1].contains("192.0.2.7: "), "{problems:?}");

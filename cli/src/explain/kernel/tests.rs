@@ -103,7 +103,7 @@ fn what_differs_from_node_to_node_is_shown_for_the_first_of_them() {
     let says = of_cluster(&answers).says;
     assert!(
         says.starts_with("a and b: the API server cannot run")
-            && says.contains("(dial 1). c: no answer"),
+            && says.contains("(dial 1). c: the query timed out"),
         "{says}"
     );
 }

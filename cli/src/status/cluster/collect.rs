@@ -77,12 +77,12 @@ pub(super) async fn reports(
         Ok(found) => (reports.heartbeats, reports.controller) = Some(found).unzip(),
         Err(error) => {
             let refusal = refusal(&error, "list leases.coordination.k8s.io");
-            problems.push(list_problem("Lease", refusal, UnknownAgents));
+            problems.push(list_failure("Lease", refusal, UnknownAgents));
         }
     }
     match events::warnings(client).await {
         Ok(warnings) => reports.warnings = warnings,
-        Err(error) => problems.push(list_problem(
+        Err(error) => problems.push(list_failure(
             "Event",
             refusal(&error, "list events"),
             UnknownReasons,
@@ -109,7 +109,7 @@ fn configures_bgp(change: &Change) -> bool {
 }
 
 /// The problem to report if listing `kind` from the API server failed.
-fn list_problem(kind: &str, refusal: Refusal, consequence: Consequence) -> Problem {
+fn list_failure(kind: &str, refusal: Refusal, consequence: Consequence) -> Problem {
     Problem::new(Subject::titled(kind), Cause::Api { refusal }).so(consequence)
 }
 
@@ -124,7 +124,7 @@ async fn statuses(
     let list = api.list(&ListParams::default()).await.inspect_err(|error| {
         let crd = format!("{}.{}", kind.plural, kind.group);
         let refusal = refusal_of_custom(error, &format!("list {crd}"), &crd);
-        problems.push(list_problem(&kind.kind, refusal, UnknownAnnouncers));
+        problems.push(list_failure(&kind.kind, refusal, UnknownAnnouncers));
     });
     let objects = list.into_iter().flatten();
     let all = objects.filter_map(|object| Some((L2Status::of(&object.data)?, object)));

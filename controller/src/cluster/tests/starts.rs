@@ -170,7 +170,7 @@ async fn of_two_that_show_one_address_without_sharing_it_the_older_keeps_it() {
         assert_eq!(harness.server().shows(older), "172.17.255.2");
         assert_eq!(harness.server().shows(younger), "172.17.255.1");
         let said = format!(
-            "{younger} AddressInUse: it loses 172.17.255.2, because the older Service {older} has"
+            "{younger} AddressInUse: the Service loses 172.17.255.2, because the older Service {older} has"
         );
         let reported = harness.reported();
         assert!(reported[0].starts_with(&said), "{reported:?}");
@@ -193,7 +193,7 @@ async fn a_late_write_that_doubles_an_address_is_undone_at_once_with_an_event() 
         assert_eq!(shown, ["172.17.255.1", ""]);
     }
     let (said, reported) = (
-        "x/b AddressInUse: it loses 172.17.255.1, because Service x/a",
+        "x/b AddressInUse: the Service loses 172.17.255.1, because Service x/a",
         harness.reported(),
     );
     assert!(reported[0].starts_with(said), "{reported:?}");
@@ -228,7 +228,8 @@ async fn the_older_service_wins_only_against_what_a_new_controller_has_just_give
         harness.pass(Duration::from_secs(1)).await;
         let shown = ["x/a", "x/b"].map(|name| harness.server().shows(name));
         assert_eq!(shown, if wins { ["", ONE] } else { [ONE, ""] }, "{what}");
-        let said = "x/a AddressInUse: it loses 172.17.255.1, because the older Service x/b";
+        let said =
+            "x/a AddressInUse: the Service loses 172.17.255.1, because the older Service x/b";
         assert_eq!(harness.reported().join("; ").contains(said), wins, "{what}");
     }
 }

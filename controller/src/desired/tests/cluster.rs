@@ -87,10 +87,9 @@ fn a_named_one_that_another_has_is_refused_and_what_was_there_stays() {
         ("10.96.0.2".into(), "10.96.0.3".into(), String::new())
     );
     assert_eq!(why(&d, "a/2"), Reason::AddressInUse);
-    assert!(
-        said(&d, "a/2")
-            .starts_with("Service a/2: spec.clusterIP: it names 10.96.0.2, which Service a/1 has")
-    );
+    assert!(said(&d, "a/2").starts_with(
+        "Service a/2: spec.clusterIP: the Service requests 10.96.0.2, which Service a/1 has"
+    ));
     assert!(
         d.assignments.contains_key(&key("a/0")),
         "so that the overlay takes the refused address away"
@@ -258,7 +257,7 @@ fn a_cluster_ip_is_never_the_address_of_a_node_or_of_a_host() {
     }
     let d = first(&s);
     assert_eq!(names.map(|name| cluster(&d, name)), ["", "", ""]);
-    assert!(said(&d, "a/1").contains("it names 192.168.1.1, which belongs to Node n1"));
+    assert!(said(&d, "a/1").contains("the Service requests 192.168.1.1, which belongs to Node n1"));
 }
 
 #[test]

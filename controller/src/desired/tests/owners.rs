@@ -143,7 +143,10 @@ fn nobody_takes_an_address_away_by_listing_it() {
         ("10.0.0.1".into(), Reason::Allocated)
     );
     assert_eq!(why(&d, "evil/2"), Reason::AddressOwned);
-    assert!(said(&d, "evil/2").contains("spec.clusterIP: it names 10.0.0.1, which is in pool p"));
+    assert!(
+        said(&d, "evil/2")
+            .contains("spec.clusterIP: the Service requests 10.0.0.1, which is in pool p")
+    );
 }
 
 #[test]

@@ -339,7 +339,7 @@ fn an_advertisement_that_cannot_be_read_is_named_where_one_is_missing() {
     );
     says(
         &[problem.so(Consequence::Kept)],
-        "Correct L2Advertisement metallb-system/lan, which cannot be read",
+        "Fix L2Advertisement metallb-system/lan, which cannot be read",
     );
     says(&[], "Add one");
 }
