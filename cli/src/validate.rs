@@ -6,13 +6,15 @@ use std::path::PathBuf;
 use clap::Args;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::object::Kind;
-use ferrolb_api::problem::{Consequence, Problem, list};
+use ferrolb_api::problem::{Cause, Consequence, Problem, Subject, list};
 use ferrolb_api::reason::Reason;
 use ferrolb_controller::pool::eligible::unknown_namespace;
 use ferrolb_controller::{Assignments, Settings, State, desired};
+use ferrolb_node::internal::roles;
 use ferrolb_source::decode::{self, METALLB_NAMESPACE};
 use ferrolb_source::proxy_config::is_about_another_mode;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::args::Proxy;
 use crate::error::{Error, print};
@@ -65,11 +67,13 @@ struct Report {
 
 pub(crate) fn main(args: &ValidateArgs) -> Result<(), Error> {
     let paths = [&args.paths[..], &args.filename].concat();
-    let mut notes = Vec::new();
+    let (mut notes, mut invalid_roles) = (Vec::new(), Vec::new());
     let batch = ferrolb_source::files::once::read_each(&paths, |origin, value| {
         notes.extend(decode::notes(&value).map(|note| note.at(origin)));
+        invalid_roles.extend(roles_problem(&value).map(|problem| problem.at(origin)));
     });
     let mut report = report(batch.map_err(Error::failed)?, notes);
+    report.problems.extend(invalid_roles);
     // kubeadm writes `mode: ""` and `strictARP: false` by default, and neither needs a change.
     report.problems.retain(|p| {
         let is_default = p.field == "ipvs.strictARP" && p.message().starts_with("false is ignored");
@@ -93,6 +97,21 @@ pub(crate) fn main(args: &ValidateArgs) -> Result<(), Error> {
         0 => Ok(()),
         n => Err(Error::Failed(format!("{}, {objects}", count(n, "problem")))),
     }
+}
+
+/// Returns the first invalid entry, if `object` is the `ferrolb-roles` ConfigMap.
+fn roles_problem(object: &Value) -> Option<Problem> {
+    if object["kind"] != "ConfigMap" || object["metadata"]["name"] != roles::CONFIG_MAP {
+        return None;
+    }
+    let entries = object["data"].as_object()?.iter().map(|(key, value)| {
+        let text = value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned);
+        (key.clone(), text)
+    });
+    let text = roles::Record(entries.collect()).mistake()?;
+    Some(Problem::new(Subject::Input, Cause::Invalid { text }))
 }
 
 fn count(n: usize, what: &str) -> String {

@@ -326,3 +326,18 @@ fn a_file_that_is_not_a_manifest_gets_advice() {
     check(&format!("{map}cidr-global: a"), 0, "migrate config");
     assert_eq!(validate(&["-"], &format!("{map}run: echo ${{A}}")).2, "");
 }
+
+#[test]
+fn an_invalid_entry_in_the_roles_config_map_is_a_problem() {
+    let roles =
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: ferrolb-roles}\ndata: {proxy: VALUE}\n";
+    for (value, is_valid) in [("ferrolb", true), ("ferolb", false), ("true", false)] {
+        let (code, output, _) = validate(&["-"], &roles.replace("VALUE", value));
+        assert_eq!(code, Some(i32::from(!is_valid)), "{output}");
+        assert_eq!(
+            output.contains("invalid entry proxy="),
+            !is_valid,
+            "{output}"
+        );
+    }
+}

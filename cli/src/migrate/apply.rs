@@ -201,6 +201,9 @@ async fn run(
             .try_for_each(|text| say(&format!("# {text}")));
     }
     if !steps.is_empty() {
+        for text in remaining.iter().filter(|_| !args.yes) {
+            say(&format!("Not part of this plan: {text}"))?;
+        }
         confirm(
             steps.iter().map(|step| &step.title),
             &cluster.connection.server,

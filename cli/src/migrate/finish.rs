@@ -74,11 +74,12 @@ async fn finish(args: &FinishArgs) -> Result<(), Error> {
     if args.session.print {
         return plan.steps.iter().try_for_each(|step| say(&step.command()));
     }
-    let titles = |plan: &Plan| Vec::from_iter(plan.steps.iter().map(Step::title));
-    confirm(titles(&plan), &connection.server, args.session.yes)?;
-    // Someone may have run `migrate undo` while the prompt was waiting.
-    if !args.session.yes && titles(&prepare(args).await?.1) != titles(&plan) {
-        return Err(Error::failed("the plan has changed: run the command again"));
+    if let Err(error) = approve(args, &connection, &plan).await {
+        // An unused backup would leave Secrets on disk, and block the next run's `--backup`.
+        if std::fs::remove_file(path).is_ok() {
+            say(&format!("# Deleted the unused backup {file}"))?;
+        }
+        return Err(error);
     }
     for step in &plan.steps {
         let advice = |why| Error::Failed(format!("{why}. Keep {file}, and run the command again"));
@@ -89,6 +90,17 @@ async fn finish(args: &FinishArgs) -> Result<(), Error> {
     say(&format!(
         "Removed. To roll back, run `kubectl apply -f {file}`, and then `ferrolb migrate undo`."
     ))
+}
+
+/// Asks the user to confirm the removal plan. Fails if the user declines, or if the plan changes meanwhile.
+async fn approve(args: &FinishArgs, connection: &Connection, plan: &Plan) -> Result<(), Error> {
+    let titles = |plan: &Plan| Vec::from_iter(plan.steps.iter().map(Step::title));
+    confirm(titles(plan), &connection.server, args.session.yes)?;
+    // Someone may have run `migrate undo` while the prompt was waiting.
+    if !args.session.yes && titles(&prepare(args).await?.1) != titles(plan) {
+        return Err(Error::failed("the plan has changed: run the command again"));
+    }
+    Ok(())
 }
 
 /// Reads the cluster, and plans the removal of MetalLB and kube-proxy.

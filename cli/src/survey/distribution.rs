@@ -53,7 +53,7 @@ impl Distribution {
     pub(super) fn restart_warning(&self) -> Option<String> {
         let upgrade = "`kubeadm upgrade` would start kube-proxy again.";
         Some(match self {
-            Self::Kubeadm => format!("{upgrade} To prevent that: {DISABLE_ADDON}"),
+            Self::Kubeadm => format!("{upgrade} `ferrolb migrate apply` prevents that. To do it by hand: {DISABLE_ADDON}"),
             Self::KubeadmV1beta3 => format!(
                 "{upgrade} kubeadm has the setting that prevents this since 1.31: after that upgrade, run `ferrolb migrate check` again"
             ),

@@ -319,8 +319,8 @@ pub(crate) fn migration(survey: &Survey, class: Option<&str>) -> Vec<CheckStep> 
     let webhooks = active_webhooks(survey).join(" ");
     let webhooks = (!webhooks.is_empty()).then(|| {
         format!(
-            "without MetalLB, its webhook rejects every pool change. To remove it: kubectl \
-     delete validatingwebhookconfiguration {webhooks}"
+            "without MetalLB, its webhook rejects every pool change. `ferrolb migrate apply` disables the webhook. To remove it \
+             by hand: kubectl delete validatingwebhookconfiguration {webhooks}"
         )
     });
     let legacy = "ferrolb reads the pools in MetalLB's old ConfigMap only if there are no IPAddressPools. `ferrolb migrate config` \

@@ -145,7 +145,10 @@ fn finish_removes_a_release_and_a_manifest_and_its_backup_restores_them() {
         1,
         &["nothing was changed"],
     );
+    assert!(!backup.exists(), "a declined run left its backup");
+    fs::write(&backup, "earlier").unwrap();
     says(&plane, &remove, 1, &["File exists"]);
+    assert_eq!(fs::read_to_string(&backup).unwrap(), "earlier");
     assert_eq!(objects(), before);
 
     fs::remove_file(&backup).unwrap();
