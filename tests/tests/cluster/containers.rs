@@ -202,6 +202,7 @@ fn the_shipped_image_and_manifests_work_under_a_real_kubelet() {
         }
     });
     let before = names(&plane, "node");
+    crate::controller::record_role(&plane, "proxy");
     plane.kustomization("apply", "base");
     let able = Need::IpVs.met();
     let wanted = if able { (2, 2) } else { (1, 1) };

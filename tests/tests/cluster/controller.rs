@@ -86,6 +86,18 @@ pub(super) fn apply(plane: &Plane, name: &str, text: &str) {
     plane.apply(&path);
 }
 
+/// Gives ferrolb a role in the `ferrolb-roles` ConfigMap, as `migrate apply` does.
+pub(super) fn record_role(plane: &Plane, role: &str) {
+    let patch = serde_json::json!({"data": {role: "ferrolb"}}).to_string();
+    plane.kubectl(&[
+        "-nferrolb-system",
+        "patch",
+        "cm/ferrolb-roles",
+        "-p",
+        &patch,
+    ]);
+}
+
 pub(super) fn installed() -> Plane {
     let plane = Plane::start();
     plane.install();

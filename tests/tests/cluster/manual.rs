@@ -215,7 +215,9 @@ impl Reader {
     /// Installs as the README says, and applies the examples. Returns the address of the web server.
     fn installs(&self) -> Ipv4Addr {
         // kubeadm would have noted this address in the cluster.
-        let script = self.script(README, "helm install");
+        let script = self
+            .script(README, "helm install")
+            .replace("migrate apply", "migrate apply <<<y");
         let said = self.run(&script.replace(
             "--create-namespace",
             "--create-namespace --set server=https://192.0.2.1:6443",

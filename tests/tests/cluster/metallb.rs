@@ -176,7 +176,7 @@ fn objects_under_metallbs_definitions_are_followed_and_keep_the_fields_that_ferr
         r#""result":"#,
     );
 
-    let astray = "only namespace metallb-system counts";
+    let astray = "only namespace metallb-system is watched";
     has(
         &plane,
         "/api/v1/namespaces/default/events?fieldSelector=involvedObject.name=astray",

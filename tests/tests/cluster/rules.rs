@@ -8,7 +8,7 @@ use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::controller::{Controller, SOON, address, apply, installed, service};
+use crate::controller::{Controller, SOON, address, apply, installed, record_role, service};
 use crate::needs;
 
 const POOLS: &str = "/apis/metallb.io/v1beta1/namespaces/metallb-system";
@@ -96,6 +96,8 @@ impl Rules {
 fn each_rule_of_allocation_holds() {
     needs!("each_rule_of_allocation_holds");
     let (r, none) = (Rules(installed()), || json!({}));
+    // Before a takeover, the controller leaves statuses that others wrote alone.
+    record_role(&r.0, "allocation");
     let controller = Controller::start(&r.0, "controller");
     r.0.kubectl(&["create", "namespace", "team"]);
     let astray = "---\n{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {name: astray, namespace: team}}";
@@ -287,11 +289,14 @@ fn each_rule_of_allocation_holds() {
         &format!("{POOLS}/ipaddresspools/one"),
         r#""assignedIPv4":1,"#,
     );
-    let counts = "only namespace metallb-system counts";
-    r.has(&format!("{POOLS}/configurationstates/controller"), counts);
+    let unwatched = "only namespace metallb-system is watched";
+    r.has(
+        &format!("{POOLS}/configurationstates/controller"),
+        unwatched,
+    );
     r.has(
         "/api/v1/namespaces/team/events?fieldSelector=involvedObject.kind=L2Advertisement",
-        counts,
+        unwatched,
     );
 
     // A ConfigMap beside the pools is refused.

@@ -223,11 +223,11 @@ fn a_roll_out_under_local_keeps_connections_and_their_errors_and_drain_waits_for
         .run(|| Flow::open(V4, Ask::default()).map(drop));
     assert!(outside.is_err(), "the source ranges hold");
 
-    let said = drain(&site, 0, &[]).unwrap();
-    assert!(
-        said.contains("\n2 connections still pass through the node"),
-        "{said}"
-    );
+    wait::expect("the connections are counted", SOON, || {
+        let said = drain(&site, 0, &[])?;
+        let is_counted = said.contains("\n2 connections still pass through the node");
+        is_counted.then_some(()).ok_or(said)
+    });
     let said = drain(&site, 0, &["--wait", "--timeout=1"]).unwrap_err();
     assert!(said.contains("Increase --timeout"), "{said}");
     for flow in flows {

@@ -137,9 +137,9 @@ fn a_kernel_without_a_datapath_is_a_fault_and_can_still_announce() {
 }
 
 #[test]
-fn auto_falls_back_without_dummy_even_after_a_failed_start_with_ipvs() {
+fn ipvs_only_auto_falls_back_without_dummy_even_after_a_failed_start_with_ipvs() {
     need!(
-        "auto_falls_back_without_dummy_even_after_a_failed_start_with_ipvs",
+        "ipvs_only_auto_falls_back_without_dummy_even_after_a_failed_start_with_ipvs",
         Need::Root,
         Need::IpVs,
         Need::Nft,
@@ -163,9 +163,9 @@ fn auto_falls_back_without_dummy_even_after_a_failed_start_with_ipvs() {
 }
 
 #[test]
-fn auto_falls_back_in_a_user_namespace() {
+fn ipvs_only_auto_falls_back_in_a_user_namespace() {
     need!(
-        "auto_falls_back_in_a_user_namespace",
+        "ipvs_only_auto_falls_back_in_a_user_namespace",
         Need::Root,
         Need::IpVs,
         Need::Nft,
@@ -183,9 +183,9 @@ fn auto_falls_back_in_a_user_namespace() {
 }
 
 #[test]
-fn auto_avoids_ipvs_only_behind_a_default_deny_input_chain() {
+fn ipvs_only_auto_avoids_ipvs_only_behind_a_default_deny_input_chain() {
     need!(
-        "auto_avoids_ipvs_only_behind_a_default_deny_input_chain",
+        "ipvs_only_auto_avoids_ipvs_only_behind_a_default_deny_input_chain",
         Need::Root,
         Need::IpVs,
         Need::Nft,
@@ -230,9 +230,9 @@ fn auto_avoids_ipvs_only_behind_a_default_deny_input_chain() {
 }
 
 #[test]
-fn auto_keeps_a_datapath_until_a_flag_or_a_cleanup_changes_it() {
+fn ipvs_only_auto_keeps_a_datapath_until_a_flag_or_a_cleanup_changes_it() {
     need!(
-        "auto_keeps_a_datapath_until_a_flag_or_a_cleanup_changes_it",
+        "ipvs_only_auto_keeps_a_datapath_until_a_flag_or_a_cleanup_changes_it",
         Need::Root,
         Need::IpVs,
         Need::Nft,
