@@ -320,7 +320,7 @@ fn a_bad_kubeconfig_is_named_and_makes_no_server_unready() {
     server.refuse_anonymous();
     says(&machines, 0, "status", (0, "kubeconfig cannot be used"));
     for (name, user, text, state) in [
-        ("kubernetes", "token: old", "the status 401", "Listening"),
+        ("kubernetes", "token: old", "HTTP status 401", "Listening"),
         (
             "other.invalid",
             "token: good",

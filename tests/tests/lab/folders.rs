@@ -38,7 +38,7 @@ fn a_leader_with_an_empty_folder_frees_no_address_and_is_named_by_the_others() {
     wait::expect("the first node is named", WHILE, || {
         let said = said(&cluster);
         let is_named =
-            said.contains("node-1") && said.contains("it lacks Service default/web-svc, ");
+            said.contains("node-1") && said.contains("is missing Service default/web-svc, ");
         is_named.then_some(()).ok_or(said)
     });
     assert!(
