@@ -40,18 +40,31 @@ fn the_problems_of_agents_and_the_controller_reach_the_cluster_status() {
     story.kubectl(&["annotate", "svc", "web-svc-lb", "ferrolb.io/scheduler-"]);
     shows(&story, 0, &[]);
 
+    // Only the controller knows why a Service that has an IP does not get another.
     story.kubectl(&[
-        "delete",
-        "-n",
-        "metallb-system",
-        "ipaddresspools,l2advertisements,configmaps",
-        "--all",
+        "annotate",
+        "svc",
+        "web-svc-lb",
+        "metallb.io/address-pool=missing",
     ]);
-    shows(&story, 3, &["default/web-svc-lb: the controller reports"]);
+    shows(
+        &story,
+        3,
+        &["default/web-svc-lb: ", "the controller reports"],
+    );
     story.cluster.api.as_mut().unwrap().controller = None;
     shows(&story, 3, &["Check the Deployment ferrolb-controller"]);
     let (shown, _) = run(&story, "status", &[]);
     assert!(!shown.contains("the controller reports"), "{shown}");
+
+    // A deleted pool is part of each Service's state, even without a controller.
+    let pools = "ipaddresspools,l2advertisements,configmaps";
+    story.kubectl(&["delete", "-n", "metallb-system", pools, "--all"]);
+    wait::expect("the deleted pool is reported", SOON, || {
+        let (shown, _) = run(&story, "status", &[]);
+        let is_reported = shown.contains("there is no IPAddressPool");
+        is_reported.then_some(()).ok_or(shown)
+    });
 }
 
 #[test]
