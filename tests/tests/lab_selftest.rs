@@ -56,10 +56,16 @@ fn a_dropped_namespace_and_its_processes_are_gone() {
     );
     let pid = sleeper.pid();
     assert!(in_use(inode));
+    // Without an open descriptor, the kernel could give the inode to another test's namespace.
+    let _pinned = std::fs::File::open(format!("/proc/{pid}/ns/net")).unwrap();
     drop(sleeper);
     drop(netns);
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
-    assert!(!in_use(inode));
+    wait::until(
+        "no thread uses the namespace",
+        Duration::from_secs(10),
+        || !in_use(inode),
+    );
 }
 
 #[test]
