@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use ferrolb_api::internal::send_if_changed;
 use ferrolb_source::proxy_config::KUBEADM;
 use kube::Client;
 use tokio::sync::watch;
@@ -96,7 +97,7 @@ impl<'a> Observer<'a> {
         });
         let speaker = speakers.iter().find(|set| set.selects(&node.labels));
         self.has_speaker.send_replace(speaker.is_some());
-        publish(
+        send_if_changed(
             &self.keeps_foreign,
             record.allocation() != Some(Holder::Ferrolb),
         );
@@ -161,9 +162,9 @@ impl<'a> Observer<'a> {
             role = role::proxy(seen);
         }
         if recorded.is_some_and(|holder| holder != Holder::Ferrolb) {
-            publish(&self.successor, None);
+            send_if_changed(&self.successor, None);
         } else if role == ProxyRole::Ours || self.has_server && seen.is_declared() {
-            publish(&self.successor, Some(node.uid.clone()));
+            send_if_changed(&self.successor, Some(node.uid.clone()));
         }
         Ok(role)
     }
@@ -177,11 +178,11 @@ impl<'a> Observer<'a> {
                 .await
                 .is_some_and(|rules| !rules.is_empty())
         {
-            publish(&self.successor, Some(node.uid.clone()));
+            send_if_changed(&self.successor, Some(node.uid.clone()));
         } else if self.successor.borrow().is_some()
             && evidence::serves_cluster_ips(self.client).await?
         {
-            publish(&self.successor, None);
+            send_if_changed(&self.successor, None);
         }
         Ok(())
     }
@@ -244,12 +245,5 @@ impl<'a> Observer<'a> {
                 polls = true;
             }
         }
-    }
-}
-
-/// Sends a value only if it has changed.
-fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    if *sender.borrow() != value {
-        sender.send_replace(value);
     }
 }
