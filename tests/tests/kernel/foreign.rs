@@ -349,30 +349,43 @@ fn sysctls_that_others_change_are_corrected_and_named() {
         Need::Ferrolb
     );
     let mut solo = Solo::new("sysctls");
+    let netns = solo.node.netns().clone();
+    let mut knobs = vec!["net/ipv4/conf/all/arp_ignore"];
+    if Datapath::current() == Datapath::Ipvs {
+        knobs.extend(["net/ipv4/vs/conntrack", "net/ipv4/vs/expire_nodest_conn"]);
+    }
+    let reset = || {
+        knobs
+            .iter()
+            .for_each(|knob| netns.sysctl(knob, "0").expect("a sysctl"))
+    };
+    let are_corrected = || {
+        knobs
+            .iter()
+            .all(|knob| netns.read_sysctl(knob).expect("a sysctl") == "1")
+    };
+
+    // The status names a sysctl only until the next audit, so this part needs the default interval.
+    solo.start();
+    wait::expect("the status names them", Duration::from_secs(20), || {
+        reset();
+        let shown = solo.node.status_text(&solo.setup)?;
+        knobs
+            .iter()
+            .all(|knob| shown.contains(knob))
+            .then_some(())
+            .ok_or(shown)
+    });
+    solo.end(Signal::SIGTERM);
+
     solo.setup.extra.extend(["--audit", "1"].map(str::to_owned));
     solo.start();
-    let netns = solo.node.netns();
-    let of_ipvs = ["net/ipv4/vs/conntrack", "net/ipv4/vs/expire_nodest_conn"];
-    let own = match Datapath::current() {
-        Datapath::Ipvs => of_ipvs.as_slice(),
-        Datapath::Nftables => &[],
-    };
-    for knob in own.iter().chain(&["net/ipv4/conf/all/arp_ignore"]) {
-        netns.sysctl(knob, "0").expect("a knob");
-        let what = format!("{knob} is corrected and named");
-        wait::expect(&what, Duration::from_secs(20), || {
-            let value = netns.read_sysctl(knob).map_err(|e| e.to_string())?;
-            let shown = solo.node.status_text(&solo.setup)?;
-            if value == "1" {
-                if shown.contains(knob) {
-                    return Ok(());
-                }
-                // The status names it until the next audit, and a busy machine may miss that second.
-                netns.sysctl(knob, "0").expect("a knob");
-            }
-            Err(format!("{value}: {shown}"))
-        });
-    }
+    reset();
+    wait::until(
+        "an audit corrects them",
+        Duration::from_secs(20),
+        are_corrected,
+    );
 }
 
 #[test]
