@@ -116,9 +116,14 @@ fn set_ready(solo: &Solo, pod: usize, ready: bool) {
     solo.manifests.pod(&solo.node, pod, &meta, ready);
     wait::expect("the kernel follows", LONG, || {
         let listed = Datapath::current().servers(solo.node.netns());
-        let chosen = |line: &str| line.contains(&format!("{}:", pod.v4)) && !line.ends_with("-w 0");
+        let follows = |endpoint: String| {
+            let chosen = |line: &str| line.contains(&endpoint) && !line.ends_with("-w 0");
+            listed.lines().any(chosen) == ready
+        };
         let status = solo.service("sticky")?;
-        (listed.lines().any(chosen) == ready && status["state"] == "Serving")
+        (follows(format!("{}:", pod.v4))
+            && follows(format!("[{}]:", pod.v6))
+            && status["state"] == "Serving")
             .then_some(())
             .ok_or(listed)
     });
@@ -171,11 +176,14 @@ fn pods_of_all(solo: &Solo) -> Vec<[String; 2]> {
 fn keeps_its_endpoint(what: &str, more: &str) {
     let mut solo = start(what, 10_800, more);
     let outside = addresses(&solo).map(|all| all[0]);
-    for to in outside {
-        wait::expect("it is announced", LONG, || {
-            ask(&solo.client.netns, None, to)
-        });
-    }
+    let announced = |solo: &Solo| {
+        for to in outside {
+            wait::expect("the VIP is announced", LONG, || {
+                ask(&solo.client.netns, None, to)
+            });
+        }
+    };
+    announced(&solo);
     pods_of_all(&solo);
     for gone in [0, 1] {
         set_ready(&solo, gone, false);
@@ -195,6 +203,9 @@ fn keeps_its_endpoint(what: &str, more: &str) {
     let servers = solo.kernel().servers;
     solo.end(Signal::SIGKILL);
     solo.start();
+    // The client's neighbour entries may have expired while no agent answered ARP and NDP.
+    solo.client.netns.ip("neigh flush all\n");
+    announced(&solo);
     assert_eq!(
         (solo.kernel().servers, pods_of_all(&solo)),
         (servers, before),
