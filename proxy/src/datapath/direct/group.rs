@@ -92,6 +92,10 @@ pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
             }
         }
     }
+    let has_former_targets = all.iter().any(|(map, _)| *map != name::BUCKETS);
+    if !has_former_targets && !group.visits_all && group.affinity.is_none() {
+        all.push(item(name::SETTLED, [key], None));
+    }
     let visited = [
         (name::FIRST, of(false).next().filter(|_| group.visits_all)),
         (name::NEXT, of(false).find(|(node, _)| node.as_str() > me)),

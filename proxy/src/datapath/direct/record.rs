@@ -20,11 +20,12 @@ use crate::linux::Op;
 use crate::linux::nft::rule::{Element, ElementKey, Key, Value};
 
 /// The nftables sets and maps that are keyed by the number of a group of target nodes.
-const GROUP_SETS: [&str; 6] = [
+const GROUP_SETS: [&str; 7] = [
     name::FIRST,
     name::NEXT,
     name::SILENT,
     name::SERVING,
+    name::SETTLED,
     name::STICKY,
     name::TIMEOUTS,
 ];

@@ -76,7 +76,7 @@ pub fn probe() -> Table {
     }
 }
 
-fn shared_sets() -> [SetDef; 16] {
+fn shared_sets() -> [SetDef; 17] {
     let (def, mac) = (SetDef::plain, Some(Data::Mac));
     [
         def(name::OWN, &[InterfaceIndex], mac, "this node"),
@@ -137,6 +137,7 @@ fn shared_sets() -> [SetDef; 16] {
             "a node that may have lost only its agent",
         ),
         def(name::SERVING, &[Class], None, "this node is a target"),
+        def(name::SETTLED, &[Class], None, "groups that need no search"),
         def(name::STICKY, &[Class], None, "groups with affinity"),
         def(name::TIMEOUTS, &[Class], Some(Data::Verdict), "of affinity"),
     ]

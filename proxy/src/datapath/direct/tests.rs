@@ -192,6 +192,12 @@ impl Node {
         (0..1024).map(of).collect()
     }
 
+    /// Whether clients' packets skip the search.
+    fn is_settled(&self) -> bool {
+        let all = elements(self.desired.servers().values().next().unwrap(), 1, "a");
+        all.iter().any(|(set, _)| *set == name::SETTLED)
+    }
+
     fn ways(&self) -> Vec<String> {
         BTreeSet::from_iter(self.asked()).into_iter().collect()
     }
@@ -745,4 +751,25 @@ fn steering_follows_a_new_mac_address() {
         BTreeSet::from_iter(node.map(name::BUCKETS).into_values()),
         ['x'].into()
     );
+}
+
+#[test]
+fn packets_skip_the_search_only_without_former_targets_affinity_and_steering_1() {
+    let mut node = Node::new(Protocol::Tcp, &[0, 1, 1]);
+    assert!(node.is_settled());
+    node.set(&[0, 1]);
+    assert!(!node.is_settled());
+    node.wait(MAX_REPORT_DELAY);
+    assert!(node.is_settled());
+
+    let (key, mut direct) = front(80, Protocol::Tcp, &[0, 1]);
+    Arc::make_mut(&mut direct).affinity = Some(60);
+    node.desired.set(&web(), &[(key, direct)], node.now);
+    node.wait(MAX_REPORT_DELAY * 2);
+    assert!(!node.is_settled());
+
+    let (mut node, mut lans) = (Node::new(Protocol::Tcp, &[0, 1]), lans());
+    lans.kept.remove("b");
+    node.hear(lans);
+    assert!(!node.is_settled());
 }

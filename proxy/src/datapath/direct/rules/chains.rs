@@ -60,7 +60,7 @@ fn shared() -> [Chain; 5] {
     arrive.extend(by_family(|h| {
         when(
             "a member asks",
-            &[h.is_family, Is(h.ttl, ttl::ASKED)],
+            &[Is(h.ttl, ttl::ASKED), h.is_family],
             go(name::frame(h.family)),
         )
     }));
@@ -68,8 +68,8 @@ fn shared() -> [Chain; 5] {
         rule(
             "no mark",
             &[
-                h.is_family,
                 Below(h.ttl, ttl::LAST_HOP + 1),
+                h.is_family,
                 Set(h.ttl, ttl::RESTORED),
             ],
         )
@@ -346,9 +346,10 @@ mod tests {
                 name::ASK | name::ASK_FAILED => has(Set(h.ttl, ttl::ASKED)),
                 name::NEXT => !rule.statements.iter().any(|s| matches!(s, Set(..))),
                 name::BUCKETS if has(Set(h.ttl, ttl::LAST_HOP)) => true,
+                // The map of lower TTLs has no element for a TTL mark, so such a packet is not sent.
+                _ if has(lower_ttl(h)) => true,
                 _ => (2..255).any(|least| {
-                    has(Above(h.ttl, least))
-                        && (has(lower_ttl(h)) || (0..=least).any(|lower| has(Set(h.ttl, lower))))
+                    has(Above(h.ttl, least)) && (0..=least).any(|lower| has(Set(h.ttl, lower)))
                 }),
             };
             assert!(HEADERS.iter().any(progresses), "{rule:?}");

@@ -34,6 +34,8 @@ pub const SILENT: &str = "silent_node";
 pub const SERVING: &str = "serving";
 /// The set of node groups whose virtual servers have session affinity.
 pub const STICKY: &str = "sticky";
+/// The set of node groups without affinity or former targets. Their clients' packets need no search.
+pub(crate) const SETTLED: &str = "settled";
 /// Maps each node group with session affinity that this node serves to the chain that records a client.
 pub const TIMEOUTS: &str = "timeouts";
 
@@ -75,6 +77,7 @@ names! {
     pub(super) error = "error4", "error6";
     pub(super) new_flow = "new_flow4", "new_flow6";
     pub(super) unknown = "unknown4", "unknown6";
+    pub(super) to_target = "to_target4", "to_target6";
     pub(super) affinity = "affinity4", "affinity6";
     pub(super) by_port = "by_port4", "by_port6";
     pub(super) by_address = "by_address4", "by_address6";

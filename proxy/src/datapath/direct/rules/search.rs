@@ -24,13 +24,16 @@ pub(super) fn chains(h: &Headers) -> impl Iterator<Item = Chain> {
         (name::by_quote(f), h.by_quote, all_errors),
         (name::by_quoted_address(f), h.by_quoted_address, all_errors),
     ];
-    let sticky = |chain, with, without| {
-        let rules = vec![
+    let by_affinity = |with, without| {
+        vec![
             when("affinity", &[IS_STICKY], go(with)),
             rule("no affinity", &[go(without)]),
-        ];
-        regular(chain, rules)
+        ]
     };
+    let mut unknown = vec![skip_search(h)];
+    unknown.extend(by_affinity(name::by_address(f), name::by_port(f)));
+    let unknown_quote = by_affinity(name::by_quoted_address(f), name::by_quote(f));
+    let to_target = rule("from a client to its target", &steer(h, h.by_port));
     let remember = VerdictMap(GROUP, name::TIMEOUTS);
     let affinity = vec![
         rule(
@@ -50,12 +53,9 @@ pub(super) fn chains(h: &Headers) -> impl Iterator<Item = Chain> {
     );
     let others = [
         new_flow(h),
-        sticky(name::unknown(f), name::by_address(f), name::by_port(f)),
-        sticky(
-            name::unknown_quote(f),
-            name::by_quoted_address(f),
-            name::by_quote(f),
-        ),
+        regular(name::unknown(f), unknown),
+        regular(name::unknown_quote(f), unknown_quote),
+        regular(name::to_target(f), vec![to_target]),
         regular(name::affinity(f), affinity),
         regular(name::back(f), vec![back]),
     ];
@@ -68,6 +68,7 @@ pub(super) fn chains(h: &Headers) -> impl Iterator<Item = Chain> {
 fn new_flow(h: &Headers) -> Chain {
     let by_port = go(name::by_port(h.family));
     let rules = vec![
+        skip_search(h),
         when("affinity", &[IS_STICKY], go(name::affinity(h.family))),
         when("it may be an old flow", &[IS_UDP], by_port),
         when(
@@ -77,7 +78,7 @@ fn new_flow(h: &Headers) -> Chain {
         ),
         when(
             "it visits all nodes",
-            &[IS_OF_A_MEMBER, Is(h.ttl, VISIT_TTL + 1)],
+            &[Is(h.ttl, VISIT_TTL + 1), IS_OF_A_MEMBER],
             by_port,
         ),
         first_hop(h, h.by_port),
@@ -92,19 +93,34 @@ fn new_flow(h: &Headers) -> Chain {
     regular(name::new_flow(h.family), rules)
 }
 
-fn first_hop(h: &Headers, keys: Hashed) -> Rule {
-    let is_of_a_client = InSet(&[SOURCE_MAC], name::MEMBERS, false);
+/// Matches a packet that no other node has steered yet.
+fn is_from_client(h: &Headers) -> [Statement; 2] {
+    [
+        Above(h.ttl, ttl::LAST_HOP),
+        InSet(&[SOURCE_MAC], name::MEMBERS, false),
+    ]
+}
+
+/// Sends a packet to the target of its hash bucket, unless that target is this node.
+fn steer(h: &Headers, keys: Hashed) -> [Statement; 3] {
     let to_target = FromMap(DESTINATION_MAC, keys.bucket, name::BUCKETS);
+    [to_target, lower_ttl(h), go(name::STEERED)]
+}
+
+/// The fast path: in a settled group, only a bucket's target can have a client's flow.
+fn skip_search(h: &Headers) -> Rule {
+    let is_settled = [InSet(GROUP, name::SETTLED, true)];
+    let condition = [&is_from_client(h)[..], &is_settled].concat();
     when(
-        "from a client to its target",
-        &[
-            Above(h.ttl, ttl::LAST_HOP),
-            is_of_a_client,
-            to_target,
-            lower_ttl(h),
-        ],
-        go(name::STEERED),
+        "no search needed",
+        &condition,
+        go(name::to_target(h.family)),
     )
+}
+
+fn first_hop(h: &Headers, keys: Hashed) -> Rule {
+    let statements = [&is_from_client(h)[..], &steer(h, keys)].concat();
+    rule("from a client to its target", &statements)
 }
 
 fn last_hop(comment: &'static str, condition: &[Statement], h: &Headers, keys: Hashed) -> Rule {
@@ -142,9 +158,9 @@ fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
     ];
     let above = |least| {
         [
-            IS_OF_A_MEMBER,
-            Above(h.ttl, least),
             Below(h.ttl, VISIT_TTL + 2),
+            Above(h.ttl, least),
+            IS_OF_A_MEMBER,
         ]
     };
     let (visits, is_unmarked) = (above(VISIT_TTL - 1), [Above(h.ttl, VISIT_TTL + 1)]);
@@ -200,16 +216,16 @@ fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
         // The sender has already searched all nodes that may have the flow, and this node's buckets may be outdated.
         when(
             "a new flow for this target",
-            &[IS_OF_A_MEMBER, IS_SERVING, IS_UDP],
+            &[IS_UDP, IS_OF_A_MEMBER, IS_SERVING],
             RETURN,
         ),
         when(
             "a new client for this target",
             &[
-                IS_OF_A_MEMBER,
-                IS_SERVING,
                 IS_TCP,
                 Masked(TCP_FLAGS, SYN, SYN),
+                IS_OF_A_MEMBER,
+                IS_SERVING,
             ],
             RETURN,
         ),
