@@ -11,7 +11,7 @@ use ferrolb_tests::manifests::PodMeta;
 use ferrolb_tests::need;
 use ferrolb_tests::need::Need;
 use ferrolb_tests::netns::Netns;
-use ferrolb_tests::solo::{Solo, service};
+use ferrolb_tests::solo::{KEPT, Solo, service};
 use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 
@@ -552,4 +552,46 @@ fn an_unusual_timeout_is_kept_to_the_second_also_after_a_restart_and_a_flush() {
         site.nodes[0].netns().nft(flush);
         expect_timeout(&site);
     }
+}
+
+#[test]
+fn ipvs_only_the_affinity_hooks_exist_only_while_a_service_needs_them() {
+    need!(
+        "ipvs_only_the_affinity_hooks_exist_only_while_a_service_needs_them",
+        Need::Root,
+        Need::Only(Datapath::Ipvs),
+        Need::Ferrolb
+    );
+    const HOOKS: [&str; 3] = ["learn_output", "recall_input", "recall_output"];
+    let expect = |solo: &Solo, wanted: &[&str]| {
+        wait::expect(&format!("the hooks are {wanted:?}"), LONG, || {
+            let chains = solo.node.netns().sh("nft", &["list", "chains", "inet"]);
+            let found = Vec::from_iter(HOOKS.into_iter().filter(|hook| chains.contains(hook)));
+            (found == wanted).then_some(()).ok_or(found)
+        });
+    };
+    let set_spec = |solo: &Solo, more| {
+        let ports = "  - {name: echo, port: 9000}\n";
+        solo.manifests
+            .write("kept.yaml", &service("kept", KEPT, more, ports));
+    };
+    let mut solo = Solo::new("hooks");
+    solo.setup.extra.extend(["--audit", "2"].map(str::to_owned));
+    set_spec(&solo, "");
+    solo.start();
+    expect(&solo, &[]);
+    set_spec(&solo, "  sessionAffinity: ClientIP\n");
+    expect(&solo, &HOOKS);
+
+    solo.end(Signal::SIGTERM);
+    solo.node
+        .netns()
+        .nft("flush chain inet ferrolb recall_input; delete chain inet ferrolb recall_input");
+    solo.start();
+    expect(&solo, &HOOKS);
+
+    set_spec(&solo, "  externalTrafficPolicy: Local\n");
+    expect(&solo, &HOOKS[..1]);
+    set_spec(&solo, "");
+    expect(&solo, &[]);
 }

@@ -118,6 +118,7 @@ impl<S: Socket> Parts<S> {
     }
 
     /// Returns true if the kernel's nftables elements and virtual servers match `held`, and then refreshes the counters in `held`.
+    /// Also removes the hooks that no Service needs any more.
     pub(crate) async fn verify_servers(
         &mut self,
         held: &mut Observed,
@@ -125,6 +126,7 @@ impl<S: Socket> Parts<S> {
         if !self.nft.verify(&held.elements).await? {
             return Ok(false);
         }
+        self.nft.remove_unused_chains(&held.elements).await?;
         if let Some(ipvs) = &mut self.ipvs {
             let Some(traffic) = ipvs.verify(&held.servers).await? else {
                 return Ok(false);

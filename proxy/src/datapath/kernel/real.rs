@@ -17,6 +17,7 @@ use crate::accounting::Accounting;
 use crate::config::Kind;
 use crate::datapath::elements::server_key;
 use crate::datapath::ipvs::excluded_cidrs::ExcludedCidrs;
+use crate::datapath::ipvs::rules::affinity::ON_DEMAND;
 use crate::datapath::kernel::{
     AffinityFailure, Attempts, Damage, EndpointOutcomes, Inspect, Kernel, NatKernel, Observed,
     affinity,
@@ -69,7 +70,7 @@ impl LinuxKernel {
         let (ipvs, nft, routes) = match kind {
             Kind::Ipvs => {
                 let ipvs = IpVs::open().await?;
-                let nft = Nft::open(config.table.clone())?;
+                let nft = Nft::open(config.table.clone())?.with_on_demand(&ON_DEMAND);
                 let links =
                     Links::open(config.node_v4, config.node_v6, config.exclude_cidrs.clone())?;
                 (Some(ipvs), nft, Routes::Dummy(links))

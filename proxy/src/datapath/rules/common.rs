@@ -92,11 +92,11 @@ fn masquerade(protocol: Protocol, ports: SourcePorts) -> Vec<Rule> {
     rules
 }
 
-/// The rule that calls [`bridged`] for a packet from a bridge that matches these statements.
-pub(crate) fn from_bridge(statements: &[Statement]) -> Rule {
+/// The rule that calls [`bridged`] for a packet from a bridge.
+pub(crate) fn from_bridge() -> Rule {
     rule(
         "it may only pass through",
-        &[statements, &[InputKind("bridge"), jump(BRIDGED)]].concat(),
+        &[InputKind("bridge"), jump(BRIDGED)],
     )
 }
 

@@ -11,6 +11,8 @@ pub(crate) const RETURN: Statement = Statement::Verdict(Return);
 
 pub(crate) const NEW: Statement = HasAny(CtState, ct::NEW);
 pub(crate) const NOT_NEW: Statement = IsNot(CtState, ct::NEW);
+pub(crate) const ESTABLISHED: Statement = HasAny(CtState, ct::ESTABLISHED);
+pub(crate) const ESTABLISHED_OR_RELATED: Statement = HasAny(CtState, ct::ESTABLISHED | ct::RELATED);
 pub(crate) const UNTRACKED: Statement = HasAny(CtState, ct::UNTRACKED);
 /// The packet belongs to no connection that has been answered.
 pub(crate) const UNESTABLISHED: Statement = HasAny(CtState, ct::INVALID | ct::NEW | ct::UNTRACKED);

@@ -19,6 +19,7 @@ mod encode;
 mod expr;
 #[cfg(test)]
 pub(crate) mod fake;
+pub(crate) mod on_demand;
 mod present;
 mod read;
 pub(crate) mod rule;
@@ -37,7 +38,7 @@ use encode::{Message, begin};
 pub(crate) use encode::{delete_chain, delete_table, flush_chain};
 use nix::errno::Errno;
 use present::LoadedRuleset;
-use rule::{Element, ElementKey, Table, Value, Verdict};
+use rule::{Chain, Element, ElementKey, Table, Value, Verdict};
 use table_id::TableId;
 pub(crate) use table_id::{TableRef, query_all};
 
@@ -54,6 +55,8 @@ pub(crate) struct Nft<S> {
     id: TableId,
     table: Table,
     chains: Vec<&'static str>,
+    /// The base chains that belong to `table` only while one of their sets has elements.
+    on_demand: Vec<(Chain, &'static [&'static str])>,
     /// Generation of the ruleset in which the table was last found intact.
     intact: Option<u32>,
     /// The ruleset generation in which the table's set elements were last verified.
@@ -78,6 +81,7 @@ impl<S: Socket> Nft<S> {
             id: TableId::of(&table),
             table,
             chains,
+            on_demand: Vec::new(),
             intact: None,
             verified: None,
             last_counts: BTreeMap::new(),
@@ -94,7 +98,7 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// Reads the table's sets, chains and rules. Adopts into the desired table the affinity timeout chains of an earlier agent.
+    /// Reads the table's sets, chains and rules. Adopts into the desired table an earlier agent's on-demand and timeout chains.
     async fn present(&mut self) -> Result<LoadedRuleset, KernelError> {
         let present = read::present(&mut self.channel, self.id).await?;
         for name in present.chain_names() {
@@ -103,6 +107,7 @@ impl<S: Socket> Nft<S> {
                 self.table.chains.push(chain);
             }
         }
+        self.require_chains(|name, _| present.chain_names().any(|loaded| loaded == name));
         Ok(present)
     }
 
@@ -111,12 +116,17 @@ impl<S: Socket> Nft<S> {
         let Some(chain) = timeouts::missing_chain(&self.table, name) else {
             return;
         };
-        let mut messages = vec![encode::new_chain(self.id, &chain)];
-        for rule in &chain.rules {
-            rules::new_rule(self.id, name, rule, 0, &mut messages);
-        }
+        self.create_chain(&chain).await;
         self.chains.push(name);
         self.table.chains.push(chain);
+    }
+
+    /// Adds a chain of the desired table to the kernel. The next check or audit repairs a failure.
+    async fn create_chain(&mut self, chain: &Chain) {
+        let mut messages = vec![encode::new_chain(self.id, chain)];
+        for rule in &chain.rules {
+            rules::new_rule(self.id, chain.name, rule, 0, &mut messages);
+        }
         let _ = self.transaction(&messages).await;
     }
 
@@ -216,6 +226,7 @@ impl<S: Socket> Nft<S> {
                 out.insert(set.name, elements);
             }
         }
+        self.require_chains(|_, sets| on_demand::is_used(sets, &out));
         Ok((out, present.is(&self.table)))
     }
 
@@ -349,6 +360,13 @@ impl<S: Socket> Nft<S> {
             {
                 self.add_timeout_chain(chain).await;
             }
+        }
+        let adds_to = |sets: &[&str]| {
+            ops.iter()
+                .any(|op| matches!(op, Op::AddElement(set, _) if sets.contains(set)))
+        };
+        for chain in self.require_chains(|_, sets| adds_to(sets)) {
+            self.create_chain(&chain).await;
         }
         commit::apply(&mut self.channel, &self.table, ops).await
     }

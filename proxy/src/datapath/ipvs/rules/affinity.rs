@@ -16,6 +16,7 @@ use super::mark::{self, INSIDE};
 use crate::datapath::rules::class::RECALL_INSIDE;
 use crate::datapath::rules::{count, set};
 use crate::linux::nft::build::{ACCEPT, FIRST_PACKET, base, go, jump, regular, rule};
+use crate::linux::nft::on_demand::OnDemand;
 use crate::linux::nft::rule::Selector::{
     CtMark, Daddr, Dport, L4Proto, Mark, OriginalDaddr, Priority, Saddr,
 };
@@ -42,6 +43,20 @@ const UNMARKED: Statement = Is(CtMark, 0);
 /// The maximum number of affinity entries (one per client and port) in each family. On overflow, the proxy flushes all entries.
 pub(crate) const MAX_CLIENTS: u32 = 262_144;
 
+/// The hooks that only session affinity and `externalTrafficPolicy: Local` need.
+pub(crate) const ON_DEMAND: [OnDemand; 3] = {
+    const STICKY: [&str; 2] = [set::sticky(Family::V4), set::sticky(Family::V6)];
+    const LOCAL: [&str; 2] = [set::mark(Family::V4), set::mark(Family::V6)];
+    [
+        (LEARN_OUTPUT, &[STICKY[0], STICKY[1], LOCAL[0], LOCAL[1]]),
+        (RECALL_INPUT, &STICKY),
+        (RECALL_OUTPUT, &STICKY),
+    ]
+};
+
+const RECALL_INPUT: &str = "recall_input";
+const RECALL_OUTPUT: &str = "recall_output";
+const LEARN_OUTPUT: &str = "learn_output";
 const FIRST: &str = "recall_first";
 const RECALL: &str = "recall";
 const RECALL_HOME: &str = "recall_home";
@@ -181,9 +196,9 @@ pub(crate) fn chains() -> impl Iterator<Item = Chain> {
     let after = after_ipvs().to_vec();
     // The priority -99 is after all chains of type nat, which must not see the marks either.
     let hooks = [
-        base("recall_input", HookPoint::Input, 95, false, before()),
-        base("recall_output", HookPoint::Output, -99, false, before()),
-        base("learn_output", HookPoint::Output, -350, false, after),
+        base(RECALL_INPUT, HookPoint::Input, 95, false, before()),
+        base(RECALL_OUTPUT, HookPoint::Output, -99, false, before()),
+        base(LEARN_OUTPUT, HookPoint::Output, -350, false, after),
     ];
     let timeouts = TIMEOUTS.map(|(seconds, name)| {
         let remember = |k: &Keys| {

@@ -10,48 +10,70 @@ use super::affinity;
 use crate::datapath::rules::common::{
     PROTOCOLS, REFUSE, VIP_OTHER, bridged, from_bridge, local_client_rules, refuse,
 };
+use crate::datapath::rules::names::names;
 use crate::datapath::rules::{FamilySelectors, SELECTORS, class, count, set};
 use crate::linux::nft::build::{
-    ACCEPT, CONFIRMED, DROP, FIRST_PACKET, NEW, NOT_NEW, REPLY, RETURN, UNESTABLISHED, UNTRACKED,
-    base, go, jump, regular, rule,
+    ACCEPT, CONFIRMED, DROP, ESTABLISHED, ESTABLISHED_OR_RELATED, FIRST_PACKET, NEW, NOT_NEW,
+    REPLY, RETURN, UNESTABLISHED, UNTRACKED, base, go, jump, regular, rule,
 };
-use crate::linux::nft::rule::{Chain, HookPoint, Rule, Selector, Statement, ct};
+use crate::linux::nft::rule::HookPoint::{Forward, Input, Output, Postrouting, Prerouting};
+use crate::linux::nft::rule::{Chain, Family, Rule, Selector, Statement, ct};
 use crate::losses::attempts;
 use Statement::{DnatToSelf, InSet, L4Proto, SourceIsLocal, VerdictMap};
 
-/// The chains that count new connections to Services: on arrival, and after all third-party packet filters.
-const REACHED: &str = "reached";
+/// The chain that counts new connections to Services after all third-party packet filters.
 const PASSED: &str = "passed";
+/// The chain that refuses packets for Service IPs that IPVS did not take.
+const LEFTOVER: &str = "leftover";
+/// The chain for forwarded packets that belong to no established connection.
+const FORWARDED: &str = "forwarded";
+
+names! {
+    /// The chain that filters and marks packets before IPVS.
+    service = "service4", "service6";
+    /// The chain that counts a new connection to a Service, and hides it from third-party DNAT rules.
+    claim = "claim4", "claim6";
+    /// The chain that decides on SNAT for a connection to a Service IP.
+    snat_vip = "snat_vip4", "snat_vip6";
+    /// The chain that decides on SNAT for all other connections, such as those to NodePorts.
+    snat_other = "snat_other4", "snat_other6";
+}
+
+/// The protocols of the set `nodeport`.
+const NODE_PORT_PROTOCOLS: [Protocol; 2] = [Protocol::Tcp, Protocol::Udp];
+
+/// Builds each IP family's rules. An IPv4 packet leaves the chain before the IPv6 rules.
+fn by_family(rules: impl Fn(&FamilySelectors) -> Vec<Rule>) -> Vec<Rule> {
+    let [v4, v6] = SELECTORS.each_ref().map(rules);
+    let done = rule("end of IPv4", &[Statement::Family(Family::V4), RETURN]);
+    [v4, vec![done], v6].concat()
+}
 
 /// Counts a connection as having passed the host firewall before ferrolb refuses it, so that it is not reported as lost.
 fn count_refusal() -> Rule {
     rule("count it", &[NEW, FIRST_PACKET, jump(PASSED)])
 }
 
-/// The chains that count new connections. The table does not know the ports of ClusterIPs, so every port of a Service IP counts.
+/// The rules that apply `action` to connections whose original destination is a NodePort.
+fn to_node_port(w: &FamilySelectors, action: Statement) -> [Rule; 2] {
+    let is_node_port = InSet(w.original, set::nodeport(w.family), true);
+    NODE_PORT_PROTOCOLS.map(|protocol| rule("NodePort", &[L4Proto(protocol), is_node_port, action]))
+}
+
+/// The chains that count new connections. Every port of a Service IP counts.
 pub(super) fn counting() -> Vec<Chain> {
-    let (mut reached, mut passed, mut all) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut passed, mut all) = (Vec::new(), Vec::new());
     for w in &SELECTORS {
         let f = w.family;
-        for (rules, address, server, chain) in [
-            (&mut reached, w.daddr, w.service, count::reached(f)),
-            (&mut passed, w.original_daddr, w.original, count::passed(f)),
-        ] {
-            let node_port = InSet(server, set::nodeport(f), true);
-            let by_port =
-                |protocol| rule("a node port", &[L4Proto(protocol), node_port, go(chain)]);
-            rules.push(rule(
-                "a service address",
-                &[InSet(address, set::vip(f), true), go(chain)],
-            ));
-            rules.extend([Protocol::Tcp, Protocol::Udp].map(by_port));
-        }
+        let was_vip = InSet(w.original_daddr, set::vip(f), true);
+        passed.push(rule("Service IP", &[was_vip, go(count::passed(f))]));
+        passed.extend(to_node_port(w, go(count::passed(f))));
         let has_ranges = InSet(w.service, set::lbsrc(f), true);
         let outside = InSet(w.service_source, set::lballow(f), false);
         let exempt = rule("loadBalancerSourceRanges", &[has_ranges, outside, RETURN]);
         all.extend(attempts::chains(w, vec![exempt]));
     }
-    all.extend([regular(REACHED, reached), regular(PASSED, passed)]);
+    all.push(regular(PASSED, passed));
     all
 }
 
@@ -92,176 +114,126 @@ pub(super) fn family_chains(w: &FamilySelectors) -> Vec<Chain> {
     ]
 }
 
-/// The chains that dispatch on a packet's destination: `service` before IPVS, and `leftover` for packets that IPVS did not take.
+/// The chains that dispatch on a packet's destination, before and after IPVS.
 pub(super) fn dispatch() -> Vec<Chain> {
-    let ranges = |w: &FamilySelectors| {
-        let f = w.family;
-        let has = InSet(w.service, set::lbsrc(f), true);
-        let outside = InSet(w.service_source, set::lballow(f), false);
-        let untracked = Statement::HasAny(Selector::CtState, ct::INVALID | ct::UNTRACKED);
-        let by_header = InSet(w.header_source, set::lballow(f), false);
-        [
-            rule("loadBalancerSourceRanges", &[has, outside, DROP]),
-            rule(
-                "the same without a connection",
-                &[untracked, has, by_header, DROP],
-            ),
-        ]
-    };
-    let classes = |w: &FamilySelectors| {
+    let forwarded = vec![from_bridge(), rule("not local", &[go(LEFTOVER)])];
+    let mut all = vec![
+        bridged(vec![rule("never reaches IPVS", &[ACCEPT])]),
+        regular(FORWARDED, forwarded),
+        leftover(),
+    ];
+    all.extend(SELECTORS.iter().flat_map(before_ipvs));
+    all.extend(SELECTORS.iter().flat_map(snat));
+    all
+}
+
+fn before_ipvs(w: &FamilySelectors) -> [Chain; 2] {
+    let f = w.family;
+    let has_ranges = InSet(w.service, set::lbsrc(f), true);
+    let outside = InSet(w.service_source, set::lballow(f), false);
+    let untracked = Statement::HasAny(Selector::CtState, ct::INVALID | ct::UNTRACKED);
+    let by_header = InSet(w.header_source, set::lballow(f), false);
+    let filter = vec![
+        rule("loadBalancerSourceRanges", &[has_ranges, outside, DROP]),
         rule(
-            "one lookup decides",
-            &[VerdictMap(w.service, set::svc(w.family))],
-        )
-    };
+            "loadBalancerSourceRanges, without conntrack",
+            &[untracked, has_ranges, by_header, DROP],
+        ),
+        rule(
+            "class of the virtual server",
+            &[VerdictMap(w.service, set::svc(f))],
+        ),
+    ];
+    // If kube-proxy handled a NodePort while ferrolb masquerades, kube-proxy's mark would stay on the packet and its tunnel packet.
+    let keep = vec![
+        rule("count the connection", &[jump(count::reached(f))]),
+        rule("skip hostPort and kube-proxy rules", &[DnatToSelf(f)]),
+    ];
+    [regular(service(f), filter), regular(claim(f), keep)]
+}
+
+fn leftover() -> Chain {
     // With kube-proxy, a node's own connections to a Service IP use that IP as their source, and some are still open after a takeover.
-    let own = rule(
-        "answers to what this node has asked from such an address",
-        &[REPLY, ACCEPT],
-    );
-    let other = |w: &FamilySelectors| {
+    let own = rule("replies to this node", &[REPLY, ACCEPT]);
+    let refusals = by_family(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
-        rule(
-            "a service address, but not taken by IPVS",
-            &[vip, go(VIP_OTHER)],
-        )
-    };
-    let free = |w: &FamilySelectors| {
         let cidr = InSet(w.daddr, set::svccidr(w.family), true);
-        rule("a ClusterIP that nobody has", &[cidr, go(REFUSE)])
-    };
-    vec![
-        bridged(vec![rule("it never reaches IPVS", &[ACCEPT])]),
-        regular(
-            "service",
-            SELECTORS
-                .iter()
-                .flat_map(ranges)
-                .chain(SELECTORS.iter().map(classes))
-                .collect(),
-        ),
-        regular(
-            "leftover",
-            affinity::after_ipvs()
-                .into_iter()
-                .chain([own])
-                .chain(SELECTORS.iter().map(other))
-                .chain(SELECTORS.iter().map(free))
-                .collect(),
-        ),
+        vec![
+            rule("Service IP that IPVS did not take", &[vip, go(VIP_OTHER)]),
+            rule("unallocated ClusterIP", &[cidr, go(REFUSE)]),
+        ]
+    });
+    let rules = [affinity::after_ipvs().into(), vec![own], refusals];
+    regular(LEFTOVER, rules.concat())
+}
+
+fn snat(w: &FamilySelectors) -> [Chain; 2] {
+    let f = w.family;
+    let count = jump(count::passed(f));
+    // One rule per protocol, because nft lists `ct original proto-dst` correctly only if the protocol is known.
+    let by_class = PROTOCOLS.map(|protocol| {
+        let lookup = VerdictMap(w.original, set::masq(f));
+        rule("masquerade class", &[L4Proto(protocol), lookup])
+    });
+    let mut vip = vec![rule("count the connection", &[count])];
+    vip.extend(by_class.clone());
+    // ClusterIPs have no `masq` element: adding a verdict element makes the kernel validate all of them (`nft_table_validate`).
+    vip.push(rule("ClusterIP", &[go(class::masq_off(f))]));
+    let other = to_node_port(w, count).into_iter().chain(by_class);
+    [
+        regular(snat_vip(f), vip),
+        regular(snat_other(f), other.collect()),
     ]
 }
 
 pub(super) fn base_chains() -> Vec<Chain> {
-    let call = |comment, chain| vec![rule(comment, &[jump(chain)])];
-    // ClusterIPs have no `masq` element: adding a verdict element makes the kernel validate all of them (`nft_table_validate`).
-    let usual = SELECTORS.iter().map(|w| {
-        let vip = InSet(w.original_daddr, set::vip(w.family), true);
-        rule(
-            "the class of ClusterIPs",
-            &[vip, go(class::masq_off(w.family))],
-        )
-    });
-    let count = |chain| rule("count it", &[jump(chain)]);
-    let by_class = SELECTORS.iter().flat_map(|w| {
-        // One rule per protocol, because nft lists `ct original proto-dst` correctly only if the protocol is known.
-        PROTOCOLS.map(|protocol| {
-            let lookup = VerdictMap(w.original, set::masq(w.family));
-            rule(
-                "masquerade class by original destination",
-                &[L4Proto(protocol), lookup],
-            )
-        })
-    });
-    let masquerade = Vec::from_iter([count(PASSED)].into_iter().chain(by_class).chain(usual));
-    // If kube-proxy handled a NodePort while ferrolb masquerades, kube-proxy's mark would stay on the packet and its tunnel packet.
-    let keep = SELECTORS.iter().flat_map(|w| {
-        let vip = InSet(w.daddr, set::vip(w.family), true);
-        let node_port = InSet(w.service, set::nodeport(w.family), true);
+    let masquerade = SELECTORS.iter().flat_map(|w| {
+        let f = w.family;
+        let was_vip = InSet(w.original_daddr, set::vip(f), true);
         [
-            rule(
-                "hostPort rules of others do not get it",
-                &[vip, DnatToSelf(w.family)],
-            ),
-            rule(
-                "nor those of kube-proxy",
-                &[node_port, DnatToSelf(w.family)],
-            ),
+            rule("Service IP", &[was_vip, go(snat_vip(f))]),
+            rule("any other IP", &[Statement::Family(f), go(snat_other(f))]),
         ]
     });
+    let keep = by_family(|w| {
+        let vip = InSet(w.daddr, set::vip(w.family), true);
+        let node_port = InSet(w.service, set::nodeport(w.family), true);
+        vec![
+            rule("Service IP", &[vip, go(claim(w.family))]),
+            rule("NodePort", &[node_port, go(claim(w.family))]),
+        ]
+    });
+    let keep_arriving = [vec![from_bridge()], keep.clone()].concat();
     // IPVS has rewritten the destination to the endpoint by now. The `leftover` chain refuses an endpoint that is a Service IP.
     let delivered = SELECTORS.iter().map(|w| {
         let no_vip = InSet(w.daddr, set::vip(w.family), false);
-        rule(
-            "for an endpoint in this network namespace",
-            &[no_vip, jump(PASSED)],
-        )
+        rule("endpoint on the host network", &[no_vip, jump(PASSED)])
     });
-    // Skip established connections, which every verdict chain accepts. Invalid and untracked packets are checked, because IPVS also
-    // forwards them.
-    let before = rule("before IPVS", &[UNESTABLISHED, jump("service")]);
-    let after = "after IPVS";
-    let handed_back = rule(
-        "a client's segment for another node",
-        &[UNTRACKED, SourceIsLocal(false), ACCEPT],
-    );
+    // Every verdict chain accepts established connections. Invalid and untracked packets are checked, because IPVS also forwards them.
+    let mut before = vec![rule(
+        "established or related",
+        &[ESTABLISHED_OR_RELATED, ACCEPT],
+    )];
+    before
+        .extend(Family::ALL.map(|f| rule("before IPVS", &[Statement::Family(f), go(service(f))])));
+    let after = rule("after IPVS", &[go(LEFTOVER)]);
+    // An established packet for a Service IP is local, so `input_guard` still keeps it from the host's sockets.
+    let leaving = vec![
+        rule("established", &[ESTABLISHED, ACCEPT]),
+        rule("handed back", &[UNTRACKED, SourceIsLocal(false), ACCEPT]),
+        after.clone(),
+    ];
+    let forward = vec![rule("not established", &[UNESTABLISHED, go(FORWARDED)])];
     vec![
-        base(
-            count::PASSED,
-            HookPoint::Input,
-            90,
-            false,
-            vec![before.clone()],
-        ),
-        base(
-            "input_guard",
-            HookPoint::Input,
-            110,
-            false,
-            call(after, "leftover"),
-        ),
-        base("output", HookPoint::Output, -110, false, vec![before]),
-        base(
-            "output_guard",
-            HookPoint::Output,
-            -90,
-            false,
-            [vec![handed_back], call(after, "leftover")].concat(),
-        ),
-        base(
-            "forward",
-            HookPoint::Forward,
-            -10,
-            false,
-            vec![
-                from_bridge(&[UNESTABLISHED]),
-                rule("not local", &[UNESTABLISHED, jump("leftover")]),
-            ],
-        ),
-        base("postrouting", HookPoint::Postrouting, 90, true, masquerade),
-        base(
-            count::REACHED,
-            HookPoint::Prerouting,
-            -110,
-            true,
-            [from_bridge(&[]), count(REACHED)]
-                .into_iter()
-                .chain(keep.clone())
-                .collect(),
-        ),
-        base(
-            "keep_output",
-            HookPoint::Output,
-            -110,
-            true,
-            [count(REACHED)].into_iter().chain(keep).collect(),
-        ),
-        base(
-            "delivered",
-            HookPoint::Input,
-            100,
-            true,
-            delivered.collect(),
-        ),
+        base(count::PASSED, Input, 90, false, before.clone()),
+        base("input_guard", Input, 110, false, vec![after]),
+        // As a nat chain, `output` sees neither established packets nor those that IPVS forwards.
+        base("output", Output, -115, true, before),
+        base("output_guard", Output, -90, false, leaving),
+        base("forward", Forward, -10, false, forward),
+        base("postrouting", Postrouting, 90, true, masquerade.collect()),
+        base(count::REACHED, Prerouting, -110, true, keep_arriving),
+        base("keep_output", Output, -110, true, keep),
+        base("delivered", Input, 100, true, delivered.collect()),
     ]
 }

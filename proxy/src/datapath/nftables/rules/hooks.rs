@@ -73,24 +73,9 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
 
 fn destination_hooks() -> [Chain; 4] {
     let choose = |w: &FamilySelectors, other_port: Rule| {
-        let (f, is) = (w.family, |set| InSet(w.service, set, true));
-        let special = rule(
-            "needs more lookups",
-            &[is(name::special(f)), go(name::service_special(f))],
-        );
-        let slot = Dnat(f, Slot::Random(DEFAULT_SLOTS), View::Policy.slots(f));
-        let again = rule(
-            "the slot was empty",
-            &[is(set::svc(f)), go(View::Policy.draw(f))],
-        );
-        let count = rule("count it", &[is(set::svc(f)), jump(count::reached(f))]);
-        vec![
-            special,
-            count,
-            rule("any endpoint", &[slot]),
-            again,
-            other_port,
-        ]
+        let is_server = InSet(w.service, set::svc(w.family), true);
+        let serve = go(name::service(w.family));
+        vec![rule("virtual server", &[is_server, serve]), other_port]
     };
     let arriving = by_family(|w, f| {
         let keep = rule(
@@ -118,7 +103,7 @@ fn destination_hooks() -> [Chain; 4] {
             ],
         )
     });
-    let arriving = [vec![from_bridge(&[])], arriving].concat();
+    let arriving = [vec![from_bridge()], arriving].concat();
     [
         base("nat_prerouting", Prerouting, DNAT_PRIORITY, true, arriving),
         base("nat_output", Output, DNAT_PRIORITY, true, leaving),
@@ -139,11 +124,9 @@ fn source_hooks() -> [Chain; 2] {
             "not sent to an endpoint",
             &[Masked(CtStatus, ct::DST_NAT, 0), ACCEPT],
         ),
-        by_family(|_, f| {
-            one(
-                "by its family",
-                &[Statement::Family(f), go(name::source(f))],
-            )
+        by_family(|w, f| {
+            let ours = InSet(w.original, set::svc(f), true);
+            by_protocol("virtual server", &[ours, go(name::source(f))])
         }),
     ];
     let delivered = by_family(|w, f| {
@@ -174,10 +157,20 @@ fn source_hooks() -> [Chain; 2] {
     ]
 }
 
-fn before_choice(w: &FamilySelectors) -> [Chain; 3] {
+fn before_choice(w: &FamilySelectors) -> [Chain; 4] {
     let f = w.family;
     let is = |set| InSet(w.service, set, true);
     let outside = InSet(w.service_source, set::lballow(f), false);
+    let slot = Dnat(f, Slot::Random(DEFAULT_SLOTS), View::Policy.slots(f));
+    let service = vec![
+        rule(
+            "needs more lookups",
+            &[is(name::special(f)), go(name::service_special(f))],
+        ),
+        rule("count it", &[jump(count::reached(f))]),
+        rule("any endpoint", &[slot]),
+        rule("the slot was empty", &[go(View::Policy.draw(f))]),
+    ];
     let special = vec![
         rule(
             "loadBalancerSourceRanges",
@@ -199,6 +192,7 @@ fn before_choice(w: &FamilySelectors) -> [Chain; 3] {
     ];
     let origin = local_client_rules(w, go(name::inside(f)));
     [
+        regular(name::service(f), service),
         regular(name::service_special(f), special),
         regular(name::inside(f), inside.into()),
         regular(name::origin(f), origin.into()),
@@ -226,10 +220,10 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 4] {
         InSet(w.both, set::hairpin(f), false),
     );
     let source = [
-        by_protocol("count it", &[was(set::svc(f)), jump(count::passed(f))]),
+        one("count it", &[jump(count::passed(f))]),
         by_server.concat(),
         one("a pod keeps its address", &[pod, no_hairpin, ACCEPT]),
-        by_protocol("a ClusterIP", &[was(set::svc(f)), outsiders]),
+        one("a ClusterIP", &[outsiders]),
     ];
     let special = [
         affinity.clone(),

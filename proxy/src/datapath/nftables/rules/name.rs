@@ -23,6 +23,7 @@ names! {
     pub(crate) external = "external4", "external6";
     /// Pod CIDRs whose connections to a ClusterIP are masqueraded only for hairpin traffic. They skip the other SNAT lookups.
     pub(crate) routed = "routed4", "routed6";
+    pub(super) service = "service4", "service6";
     pub(super) service_special = "service_special4", "service_special6";
     pub(super) source_special = "source_special4", "source_special6";
     pub(super) delivered = "delivered4", "delivered6";

@@ -78,6 +78,7 @@ pub const HASH_SEED: u32 = 1;
 pub(crate) mod ct {
     pub(crate) const INVALID: u32 = 1;
     pub(crate) const ESTABLISHED: u32 = 2;
+    pub(crate) const RELATED: u32 = 4;
     pub(crate) const NEW: u32 = 8;
     pub(crate) const UNTRACKED: u32 = 64;
 
