@@ -37,6 +37,7 @@ pub(crate) use commit::transaction;
 use encode::{Message, begin};
 pub(crate) use encode::{delete_chain, delete_table, flush_chain};
 use nix::errno::Errno;
+use on_demand::{OnDemand, OnDemandChains};
 use present::LoadedRuleset;
 use rule::{Chain, Element, ElementKey, Table, Value, Verdict};
 use table_id::TableId;
@@ -56,7 +57,7 @@ pub(crate) struct Nft<S> {
     table: Table,
     chains: Vec<&'static str>,
     /// The base chains that belong to `table` only while one of their sets has elements.
-    on_demand: Vec<(Chain, &'static [&'static str])>,
+    on_demand: OnDemandChains,
     /// Generation of the ruleset in which the table was last found intact.
     intact: Option<u32>,
     /// The ruleset generation in which the table's set elements were last verified.
@@ -81,11 +82,40 @@ impl<S: Socket> Nft<S> {
             id: TableId::of(&table),
             table,
             chains,
-            on_demand: Vec::new(),
+            on_demand: OnDemandChains::default(),
             intact: None,
             verified: None,
             last_counts: BTreeMap::new(),
         }
+    }
+
+    /// Omits each of these base chains from the table until an element needs it.
+    pub(crate) fn with_on_demand(mut self, chains: &[OnDemand]) -> Self {
+        self.on_demand = OnDemandChains::take_from(&mut self.table, chains);
+        self
+    }
+
+    /// Adds on-demand chains to the desired table, and returns them. The next check looks for them in the kernel.
+    fn require_chains(&mut self, is_needed: impl Fn(&str, &[&str]) -> bool) -> Vec<Chain> {
+        let added = self.on_demand.add_to(&mut self.table, is_needed);
+        if !added.is_empty() {
+            self.intact = None;
+        }
+        added
+    }
+
+    /// Deletes the on-demand chains that none of the programmed `elements` needs.
+    pub(crate) async fn remove_unused_chains(
+        &mut self,
+        elements: &Elements,
+    ) -> Result<(), KernelError> {
+        for Chain { name, .. } in self.on_demand.remove_from(&mut self.table, elements) {
+            let messages = [flush_chain(self.id, name), delete_chain(self.id, name)];
+            if let Some((_, error)) = self.transaction(&messages).await? {
+                return Err(refused(format!("delete the unused chain {name}"), error));
+            }
+        }
+        Ok(())
     }
 
     /// Sets the interfaces to which the base chains attach, for the next [`Nft::prepare`]. Only a `netdev` table has any.

@@ -1,7 +1,7 @@
-//! Base chains that exist only while a Service needs them, because every hook costs each packet about 350 instructions.
+//! Base chains that exist only while a Service needs them, because every hook costs each packet about 350 instructions. Pure.
 
-use super::rule::Chain;
-use super::{Elements, KernelError, Nft, Socket, encode, refused};
+use super::Elements;
+use super::rule::{Chain, Table};
 
 /// The name of a base chain, and the sets whose elements need that chain.
 pub(crate) type OnDemand = (&'static str, &'static [&'static str]);
@@ -12,50 +12,42 @@ pub(super) fn is_used(sets: &[&str], elements: &Elements) -> bool {
     all.any(|elements| !elements.is_empty())
 }
 
-impl<S: Socket> Nft<S> {
-    /// Omits each of these chains from the table until an element needs it.
-    pub(crate) fn with_on_demand(mut self, chains: &[OnDemand]) -> Self {
+/// The definitions of a table's on-demand chains, each with the sets whose elements need it.
+#[derive(Debug, Default)]
+pub(super) struct OnDemandChains(Vec<(Chain, &'static [&'static str])>);
+
+impl OnDemandChains {
+    /// Moves the named chains out of `table`.
+    pub(super) fn take_from(table: &mut Table, chains: &[OnDemand]) -> Self {
+        let mut all = Vec::new();
         for &(name, sets) in chains {
-            let found = self.table.chains.extract_if(.., |c| c.name == name);
-            self.on_demand.extend(found.map(|chain| (chain, sets)));
+            let found = table.chains.extract_if(.., |chain| chain.name == name);
+            all.extend(found.map(|chain| (chain, sets)));
         }
-        self
+        Self(all)
     }
 
-    /// Adds the omitted chains that `is_needed` selects to the desired table, and returns them. Does not change the kernel.
-    pub(super) fn require_chains(
-        &mut self,
+    /// Adds the missing chains that `is_needed` selects by name or by sets to `table`, and returns them.
+    pub(super) fn add_to(
+        &self,
+        table: &mut Table,
         is_needed: impl Fn(&str, &[&str]) -> bool,
     ) -> Vec<Chain> {
         let mut added = Vec::new();
-        for (chain, sets) in &self.on_demand {
-            if !self.table.chains.contains(chain) && is_needed(chain.name, sets) {
-                self.table.chains.push(chain.clone());
-                self.intact = None;
+        for (chain, sets) in &self.0 {
+            if is_needed(chain.name, sets) && !table.chains.contains(chain) {
+                table.chains.push(chain.clone());
                 added.push(chain.clone());
             }
         }
         added
     }
 
-    /// Deletes the on-demand chains that none of the programmed `elements` needs.
-    pub(crate) async fn remove_unused_chains(
-        &mut self,
-        elements: &Elements,
-    ) -> Result<(), KernelError> {
-        let mut messages = Vec::new();
-        for (chain, sets) in &self.on_demand {
-            if !is_used(sets, elements) && self.table.chains.contains(chain) {
-                self.table.chains.retain(|other| other != chain);
-                messages.push(encode::flush_chain(self.id, chain.name));
-                messages.push(encode::delete_chain(self.id, chain.name));
-            }
-        }
-        if !messages.is_empty()
-            && let Some((_, error)) = self.transaction(&messages).await?
-        {
-            return Err(refused("remove unused nftables chains", error));
-        }
-        Ok(())
+    /// Removes the chains that none of the programmed `elements` needs from `table`, and returns them.
+    pub(super) fn remove_from(&self, table: &mut Table, elements: &Elements) -> Vec<Chain> {
+        let unused = self.0.iter().filter(|(_, sets)| !is_used(sets, elements));
+        let unused = Vec::from_iter(unused.map(|(chain, _)| chain.name));
+        let removed = table.chains.extract_if(.., |c| unused.contains(&c.name));
+        removed.collect()
     }
 }

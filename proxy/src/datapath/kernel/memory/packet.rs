@@ -214,8 +214,10 @@ impl<'a> Stack<'a> {
     }
 
     fn leaves(&mut self, view: &mut View, flow: Option<Flow>) -> Delivery {
+        // All nat chains run at priority -100. Their own priorities only order them among themselves.
+        self.hook(HookPoint::Output, false, i32::MIN..=-101, view)?;
         self.hook(HookPoint::Output, true, i32::MIN..=i32::MAX, view)?;
-        self.hook(HookPoint::Output, false, i32::MIN..=-99, view)?;
+        self.hook(HookPoint::Output, false, -100..=-99, view)?;
         match self.ipvs(view, flow) {
             Ipvs::NoServer => Err(Outcome::RefusedByIpvs),
             Ipvs::Expired => Err(Outcome::Expired),
