@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Sourced by the scripts that build or download programs of others. Each is made once for all checkouts, in FERROLB_CACHE or else in
 # ~/.cache/ferrolb. That folder may be deleted at any time between two runs.
 cache=${FERROLB_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ferrolb}

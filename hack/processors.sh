@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Sourced by the scripts that build or pack ferrolb for a processor. They call it as Debian and images do: amd64 or arm64.
 
 # processor NAME prints that name, also for the one that `uname -m` gives.

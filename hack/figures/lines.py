@@ -3,7 +3,7 @@ import json
 import sys
 
 # For each benchmark: the fields that tell its lines apart, and the sizes that the manual quotes. A line without a size's field counts.
-BENCHMARKS = {
+BENCHMARKS: dict[str, tuple[list[str], dict[str, list[int | str]]]] = {
     "api-load": (["nodes"], {"nodes": [10, 100, 500]}),
     "bgp": (["speaker", "addresses", "connections"], {"addresses": [500, 5000]}),
     "busy": (["connections", "in", "datapath", "proxy"], {"connections": [20_000, 200_000, 1_000_000]}),

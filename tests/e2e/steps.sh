@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The steps of `make e2e`; tests/tests/e2e.rs runs one at a time, on a client of the LAN. Lines that begin with "=> " are results.
 set -euo pipefail
 shopt -s inherit_errexit

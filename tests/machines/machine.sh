@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2154 # hack/machines sets the variables.
 # Sourced by hack/machines: the machines and their LAN. It knows nothing about Kubernetes.
 
 number() {
