@@ -258,6 +258,12 @@ oldest-kernel: lab binary ## Run part of the kernel tier on the oldest supported
 	@$(call programs,cold_kernel kernel) | \
 	  FERROLB_PROXY=nftables FERROLB_NEEDS=strict $(lab) tests --oldest-kernel $(oldest-kernel-nftables-tests)
 
+listings: lab $(if $(filter nftables,$(PROXY)),,vm) ## List ferrolb's tables with the nft of Debian 11, 12 and 13; PROXY=nftables
+	@hack/setup listings
+	@code=0; for proxy in $(or $(PROXY),nftables ipvs); do \
+	  $(call programs,listings) | FERROLB_PROXY=$$proxy FERROLB_NEEDS=strict $(lab) tests --no-plane || code=$$?; \
+	  done; exit $$code
+
 arm64: ## Test both datapaths with the arm64 release binary, on Debian's kernels in an emulator
 	@hack/setup image arm64 arm64-kernel
 	@hack/binary arm64
