@@ -346,6 +346,10 @@ bench-traffic: plane vm binary ## Compare connections, latency and throughput wi
 	@$(call beside-kube-proxy,traffic) | $(call record,traffic)
 	@FERROLB_PROXY=nftables $(outside) hand_back | $(call record,hand-back)
 
+bench-packets: $(if $(chosen-program),,binary) ## Count the instructions per packet and per connection, compared with kube-proxy; FERROLB_ONLY=ipvs,kube-proxy-ipvs FERROLB_SERVICES=20
+	@hack/setup packets
+	@FERROLB_BIN=$(abspath $(or $(chosen-program),$(release))) $(outside) packets | $(call record,packets)
+
 has-ipvs := $(wildcard /proc/net/ip_vs)
 needs-vm := $(if $(has-ipvs),,$(filter ipvs,$(PROXY)))
 bench-busy bench-moves bench-connections: export FERROLB_PROXY := $(or $(PROXY),$(if $(has-ipvs),ipvs,nftables))

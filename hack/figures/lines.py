@@ -16,6 +16,7 @@ BENCHMARKS: dict[str, tuple[list[str], dict[str, list[int | str]]]] = {
     "metallb": (["speaker"], {"addresses": [500]}),
     "moves": (["proxy", "stack", "row", "size"], {"size": [500, 10_000]}),
     "outage": (["fault", "peers", "services", "forwarding", "ports"], {"services": [0, 10_000], "proxy": ["nftables"]}),
+    "packets": (["services", "proxy"], {"services": [20, 1000]}),
     "probes": (["probe"], {"backends": [1000]}),
     "proxy": (["services"], {"services": [1000, 10_000, 40_000], "endpoints": [2]}),
     "steering": (["row", "targets"], {"size": [10_000], "proxy": ["nftables"]}),

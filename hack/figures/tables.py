@@ -2,10 +2,17 @@
 from statistics import median
 
 from .lines import NATIVE, VM, compared, matching, one, some
-from .units import mib, ms, percent, rounded, seconds, span
+from .units import mib, ms, percent, rounded, seconds, span, thousands
 
 SPEAKERS = ["ferrolb", "metallb"]
 NFTABLES = ["ferrolb nftables", "kube-proxy nftables"]
+PACKET_VARIANTS = {
+    "routing": "routing alone",
+    "ipvs": "ferrolb, IPVS",
+    "nftables": "ferrolb, nftables",
+    "direct": "ferrolb, `direct`",
+    **{f"kube-proxy-{mode}": f"kube-proxy, {mode}" for mode in ["ipvs", "nftables", "iptables"]},
+}
 COSTS = ["startup", "endpoint update, median", "memory", "idle CPU"]
 
 
@@ -173,6 +180,26 @@ def traffic_ipvs(kept):
     return traffic(some(kept["traffic"], **VM), {"ferrolb": "ferrolb, IPVS", "kube-proxy ipvs": "kube-proxy, ipvs"})
 
 
+def instructions(cost):
+    return thousands(cost["request"] + cost["reply"]), thousands(cost["connection"])
+
+
+def packets(kept):
+    yield "", "request and reply", "short connection", "short connection, 1,000 Services"
+    for proxy, label in PACKET_VARIANTS.items():
+        few, many = (one(kept["packets"], proxy=proxy, services=size)["remote"] for size in [20, 1000])
+        yield label, *instructions(few), thousands(many["connection"])
+
+
+def packet_paths(kept):
+    paths = ["remote", "local", "no Service", "remote with agent"]
+    yield "Services", "proxy", *paths
+    for size in [20, 1000]:
+        for proxy, label in PACKET_VARIANTS.items():
+            line = one(kept["packets"], proxy=proxy, services=size)
+            yield f"{size:,}", label, *("{} ({})".format(*instructions(line[path])) if path in line else "" for path in paths)
+
+
 def frames(kept):
     yield "targets", "a short connection", "a datagram, at once", "a datagram, a minute later"
     for targets in [3, 12]:
@@ -208,6 +235,8 @@ TABLES = {
     "budgets": (budgets, "FERROLB_SERVICES=10000 make bench-kube-proxy PROXY=nftables"),
     "traffic-nftables": (traffic_nftables, "FERROLB_SERVICES=10 make bench-traffic PROXY=nftables"),
     "traffic-ipvs": (traffic_ipvs, "FERROLB_SERVICES=10 make bench-traffic PROXY=ipvs"),
+    "packets": (packets, "make bench-packets"),
+    "packet-paths": (packet_paths, "make bench-packets"),
     "frames": (frames, "make bench-connections PROXY=nftables"),
     "probes": (probes, "make bench-probes"),
     "api-load": (api_load, "make bench-api-load"),

@@ -18,6 +18,10 @@ def mib(value):
     return f"{rounded(value)} MiB"
 
 
+def thousands(count):
+    return f"{count / 1000:,.1f}"
+
+
 def percent(share):
     return f"{rounded(share * 100)}%"
 

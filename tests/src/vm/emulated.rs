@@ -21,6 +21,8 @@ enum Style {
     Plain,
     /// No shortcuts and a single processor, so there is nothing to keep in step.
     Single,
+    /// All shortcuts and a single CPU, whose clock advances by one nanosecond per instruction.
+    Counting,
 }
 
 /// Without this, the kernel gives up if a timer does not tick in time, which happens in a VM that gets too little processor time.
@@ -64,6 +66,19 @@ pub(super) const OLDEST: Kernel = Kernel {
     folder: "oldest-kernel",
     modules: "veth bridge",
 };
+
+/// Debian 12's kernel, with the modules of both ferrolb and kube-proxy, so that a count does not depend on which proxy ran earlier.
+const PACKETS: Kernel = Kernel {
+    folder: "packets-kernel",
+    modules: "crc32c_generic tun veth bridge dummy ip_vs_rr ip_vs_wrr nf_conntrack_netlink nft_chain_nat nft_ct nft_fib_inet nft_masq \
+              nft_nat nft_reject_inet nft_reject_ipv4 nft_reject_ipv6 nft_numgen nft_hash nft_limit nft_fwd_netdev nft_dup_ipv4 \
+              nft_dup_ipv6 nft_compat xt_mark xt_conntrack xt_addrtype xt_tcpudp xt_comment xt_nat xt_MASQUERADE xt_nfacct xt_set",
+};
+
+/// Runs the job in a guest whose clock counts instructions.
+pub(super) fn run_counting(job: &Job<'_>, timeout: Duration) -> Result<i32, VmError> {
+    attempt(&PACKETS, job, timeout, false, Style::Counting)
+}
 
 /// Runs the job. If the guest does not boot, the job has not run yet, so it is tried again with lower demands on the emulation.
 pub(super) fn run(kernel: &Kernel, job: &Job<'_>, timeout: Duration) -> Result<i32, VmError> {
@@ -117,12 +132,13 @@ fn attempt(
     kvm: bool,
     style: Style,
 ) -> Result<i32, VmError> {
+    let mut limits = Limits::within(timeout);
+    if style == Style::Counting {
+        // A busy guest's clock runs many times slower than the host's, which delays the boot and the signs of life.
+        (limits.up_busy, limits.silent) = (limits.up, timeout);
+    }
     in_folder(job, &frame(kernel, kvm), |folder, script| {
-        guest::run(
-            command(kernel, folder, script, kvm, style)?,
-            folder,
-            Limits::within(timeout),
-        )
+        guest::run(command(kernel, folder, script, kvm, style)?, folder, limits)
     })
 }
 
@@ -164,7 +180,13 @@ fn command(
         }
         command.arg(option).arg(path);
     }
-    let processors = if style == Style::Single { "1" } else { "2" };
+    let processors = match style {
+        Style::Quick | Style::Plain => "2",
+        Style::Single | Style::Counting => "1",
+    };
+    if style == Style::Counting {
+        command.args(["-icount", "shift=0"]);
+    }
     command.args(["-nodefaults", "-no-reboot", "-display", "none"]);
     command.args(["-serial", "stdio", "-m", "3G", "-smp", processors]);
     if kvm {
@@ -185,7 +207,7 @@ fn command(
     }
     // If a guest does not boot, its kernel messages are needed to find out why.
     let shortcuts = match style {
-        Style::Quick => SHORTCUTS.join(" ") + " quiet",
+        Style::Quick | Style::Counting => SHORTCUTS.join(" ") + " quiet",
         Style::Plain | Style::Single => String::new(),
     };
     command.arg("-append").arg(format!(

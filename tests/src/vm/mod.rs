@@ -71,3 +71,12 @@ pub fn run_on_oldest_kernel(command: &[String], timeout: Duration) -> Result<i32
     };
     emulated::run(&emulated::OLDEST, &job, timeout)
 }
+
+/// Runs the command on Debian 12's kernel, in an emulated machine where a nanosecond of CPU time is one instruction.
+pub fn run_counting_instructions(command: &[String], timeout: Duration) -> Result<i32, VmError> {
+    let job = Job {
+        command,
+        variables: Vec::new(),
+    };
+    emulated::run_counting(&job, timeout)
+}
