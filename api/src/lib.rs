@@ -28,6 +28,7 @@ mod kind;
 pub mod labels;
 pub mod legacy;
 pub mod near;
+mod node_ips;
 pub mod object;
 pub mod ownership;
 mod peers;
@@ -63,6 +64,9 @@ pub mod internal {
     pub use crate::counts::uncount;
     pub use crate::detailed_reason::DetailedReason;
     pub use crate::ip::{ip_bits, ip_octets};
+    pub use crate::node_ips::{
+        NODE_IPS_CLASS, NODE_IPS_CONFLICT, NODE_IPS_POOL, is_marked_for_node_ips,
+    };
     pub use crate::peers::{
         PathProbe, Peer, PeerFeed, PeerSource, PeerState, Peers, peer_channels,
     };

@@ -65,7 +65,7 @@ pub enum Reason {
     NoOwner,
     /// No advertisement covers the pool.
     NoAdvertisement,
-    /// No node matches the advertisement's selectors.
+    /// No node matches the advertisement's selectors, or is eligible for node IPs.
     NodeNotSelected,
     /// The node has the label `node.kubernetes.io/exclude-from-external-load-balancers`.
     NodeExcluded,

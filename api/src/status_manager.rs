@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::annotations::{ALLOCATED_FROM, PREFIXES};
+use crate::node_ips::is_marked_for_node_ips;
 use crate::view::Service;
 
 /// The label in a [`Service`] view that names the field manager of its status, unless that is known to be ferrolb or MetalLB. The key is
@@ -59,8 +60,8 @@ fn other_manager<'a>(service: &Service, managed_fields: &'a [ManagedFields]) -> 
     if of_status.iter().any(is_known) {
         None
     } else if service.ingress.is_empty() && !service.ingress_is_mixed {
-        // ferrolb removes the IPs and the annotation together, so another controller has removed these IPs.
-        names_pool(OWN_MANAGER).then_some(UNKNOWN_MANAGER)
+        // ferrolb removes pool IPs and the annotation together, so another controller has removed these IPs.
+        (names_pool(OWN_MANAGER) && !is_marked_for_node_ips(service)).then_some(UNKNOWN_MANAGER)
     } else {
         let unrecorded = service.allocated_from.is_none().then_some(UNKNOWN_MANAGER);
         of_status.first().copied().or(unrecorded)

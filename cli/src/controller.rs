@@ -17,7 +17,9 @@ use ferrolb_controller::cluster::api::KubeWriter;
 use ferrolb_controller::cluster::leader::{Candidate, Fenced, KubeLease, LEASE_DURATION, Leader};
 use ferrolb_controller::cluster::meter::Meter;
 use ferrolb_controller::cluster::{Reports, key, known, lease, unused};
-use ferrolb_controller::internal::{ProblemSlot, ReportingLease, STARTUP_GRACE, run_controller};
+use ferrolb_controller::internal::{
+    Mandate, ProblemSlot, ReportingLease, STARTUP_GRACE, run_controller,
+};
 use ferrolb_controller::state::Settings;
 use ferrolb_source::cluster::access::{AccessError, Connection};
 use ferrolb_source::cluster::{ClusterSource, Settings as SourceSettings, api_server, nodes};
@@ -78,6 +80,10 @@ pub(crate) struct ControllerArgs {
     /// ranges. Pools created by this option are deleted when no longer listed
     #[arg(long, value_name = "JSON", env = "FERROLB_POOLS", value_parser = pools::parse)]
     pools: Option<pools::Pools>,
+
+    /// Use the node IPs as the load-balancer IPs of Services that neither have nor request a pool IP
+    #[arg(long)]
+    node_ips: bool,
 
     /// Unix socket that serves --probe
     #[arg(long, value_name = "FILE", env = "FERROLB_PROBE_SOCKET", help_heading = STATUS_HEADING)]
@@ -278,17 +284,12 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                 found: found.clone(),
                 unused: unused.clone(),
             };
-            let (end, keeps_foreign) = (stopped(&stop), duty == Duty::Unclaimed);
-            run_controller(
-                source,
-                &fenced,
-                settings,
-                reports,
-                &meter,
-                end,
-                keeps_foreign,
-            )
-            .await;
+            let mandate = Mandate {
+                keeps_foreign: duty == Duty::Unclaimed,
+                node_ips: args.node_ips,
+            };
+            let end = stopped(&stop);
+            run_controller(source, &fenced, settings, reports, &meter, end, mandate).await;
         };
         tokio::select! {
             () = serve_while_active(standby.as_mut(), serve, &stop) => {}

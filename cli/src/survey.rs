@@ -5,7 +5,7 @@ mod annotations;
 pub(crate) mod distribution;
 mod external_ips;
 pub(crate) mod facts;
-mod foreign;
+pub(crate) mod foreign;
 mod frr;
 pub(crate) mod judge;
 mod kube_proxy;
@@ -28,8 +28,8 @@ use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, ResourceExt};
 
 use self::distribution::Distribution;
-use self::facts::{EXCLUDE_LABEL, Node, Survey, Webhook};
-use self::workload::STATIC_POD;
+use self::facts::{EXCLUDE_LABEL, Node, Survey, Webhook, workloads};
+use self::workload::{Program, STATIC_POD};
 use crate::api;
 use crate::error::Error;
 
@@ -112,7 +112,6 @@ pub(crate) async fn collect(
     }
     survey.bgp_refusals = losses::bgp_refusals(&for_bgp, legacy.as_deref());
     let pools = within(pool_namespace, "metallb.io", "v1beta1", "IPAddressPool").await?;
-    survey.foreign = foreign::statuses(&services, &pools, legacy.as_deref());
     survey.ignored_annotations = annotations::ignored(&services);
     pool_namespace.clone_into(&mut survey.pool_namespace);
     let [system, name, key] = KUBEADM;
@@ -128,6 +127,15 @@ pub(crate) async fn collect(
     let kube_proxy = config(system, name).await?;
     survey.kube_proxy = kube_proxy.get(key).map(|text| kube_proxy::read(text));
     let nodes = list("", "Node").await?.items;
+    let has_node_ips =
+        workloads(&survey, &[Program::Controller]).any(|w| w.flags.get("node-ips").is_some());
+    let mut topology = None;
+    if has_node_ips {
+        let slices = list("discovery.k8s.io", "EndpointSlice").await?.items;
+        topology = Some(foreign::topology(&nodes, &slices));
+        survey.finalized = foreign::finalized(&services, &nodes);
+    }
+    survey.foreign = foreign::statuses(&services, &pools, legacy.as_deref(), topology);
     survey.external_ips = external_ips::without_node(&services, &nodes);
     survey.targets = targets::of(&services);
     let peers = for_bgp.iter().filter(|(kind, _)| *kind == "BGPPeer");

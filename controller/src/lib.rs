@@ -9,6 +9,7 @@ pub mod assignment;
 pub mod cluster;
 mod compat;
 pub mod desired;
+mod node_ips;
 pub mod outcome;
 pub mod pool;
 pub mod state;
@@ -25,6 +26,7 @@ pub mod testing;
 /// Items for ferrolb's other crates. Unstable: they may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::cluster::core::Mandate;
     pub use crate::cluster::foreign::ForeignStatuses;
     pub use crate::cluster::problem_board::{
         ProblemBoard, ProblemSlot, ReportingLease, STARTUP_GRACE,
@@ -33,4 +35,6 @@ pub mod internal {
         REPORT, ReportedProblem, decode_list, decode_report, encode_report,
     };
     pub use crate::cluster::run::run_controller;
+    pub use crate::node_ips::scope::{NodeIpScope, shows_node_ips};
+    pub use crate::node_ips::{Listing, NodeIps};
 }

@@ -9,14 +9,16 @@ use std::sync::Arc;
 use ferrolb_api::bgp::BgpObjects;
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::{AddressRange, L2Advertisement};
+use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::{Owner, Ownership, Place, is_api};
 use ferrolb_api::problem::{Cause, Owned, Problem};
-use ferrolb_api::view::{EndpointSlice, Node, Pod, Service};
+use ferrolb_api::view::{EndpointSlice, Node, Pod, Service, TrafficPolicy};
 use ferrolb_api::{Labels, ObjectKey};
 use ipnet::IpNet;
 
 use crate::assignment::Assignments;
+use crate::node_ips::scope::{NodeIpScope, uses_node_ips};
 use crate::pool::definition::{Definition, Definitions};
 use crate::pool::eligible::Namespaces;
 use crate::pool::{Pools, warning};
@@ -80,8 +82,10 @@ pub struct State {
     advertisements: BTreeMap<ObjectKey, Arc<L2Advertisement>>,
     bgp: BgpObjects,
     nodes: BTreeMap<String, Arc<Node>>,
+    nodes_version: u64,
+    node_ip_scope: NodeIpScope,
     /// EndpointSlices, which supply the IPs of pods and API servers.
-    slices: BTreeMap<ObjectKey, Arc<EndpointSlice>>,
+    slices: EndpointIndex,
     /// Pods, which only a manifest directory supplies. In a cluster, the Nodes' pod CIDRs cover the pods that no Service selects.
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     namespaces: Namespaces,
@@ -118,6 +122,13 @@ impl State {
             settings,
             ..Self::default()
         }
+    }
+
+    /// Sets which Services get node IPs. Call this before applying any change. Unstable.
+    #[doc(hidden)]
+    pub fn with_node_ips(mut self, scope: NodeIpScope) -> Self {
+        self.node_ip_scope = scope;
+        self
     }
 
     /// Records the VIPs that Services had before startup. If pools overlap, each VIP stays in the pool that it came from.
@@ -172,22 +183,20 @@ impl State {
             Change::Upsert(Object::Node(node)) => {
                 let first = self.nodes.is_empty();
                 let old = self.nodes.insert(node.name.clone(), Arc::clone(node));
+                self.nodes_version += u64::from(old.as_ref() != Some(node));
                 let places = self.ownership.set_node(old.as_deref(), Some(node));
                 return self.owners_moved(&places) || first;
             }
             Change::Remove(Kind::Node, key) => {
                 let old = self.nodes.remove(key.name());
+                self.nodes_version += 1;
                 let places = self.ownership.set_node(old.as_deref(), None);
                 return self.owners_moved(&places) || self.nodes.is_empty();
             }
             Change::Upsert(Object::EndpointSlice(slice)) => {
-                let old = self.slices.insert(slice.key.clone(), Arc::clone(slice));
-                return self.endpoints_moved(old.as_deref(), Some(slice));
+                return self.set_slice(&slice.key, Some(slice));
             }
-            Change::Remove(Kind::EndpointSlice, key) => {
-                let old = self.slices.remove(key);
-                return self.endpoints_moved(old.as_deref(), None);
-            }
+            Change::Remove(Kind::EndpointSlice, key) => return self.set_slice(key, None),
             Change::Upsert(Object::Pod(pod)) => {
                 let old = self.pods.insert(pod.key.clone(), Arc::clone(pod));
                 return self.pod_moved(old.as_deref(), Some(pod));
@@ -290,14 +299,20 @@ impl State {
         }
     }
 
-    /// Updates the pod and API server IPs from an EndpointSlice change. Returns whether a pool is affected.
-    fn endpoints_moved(
-        &mut self,
-        old: Option<&EndpointSlice>,
-        new: Option<&EndpointSlice>,
-    ) -> bool {
-        let places = self.ownership.set_slice(old, new);
-        if old.or(new).is_some_and(is_api) {
+    /// Stores or removes an EndpointSlice, and updates the pod and API server IPs. Returns whether a pool is affected.
+    fn set_slice(&mut self, key: &ObjectKey, new: Option<&Arc<EndpointSlice>>) -> bool {
+        let (before, after) = (self.slices.get(key), new.map(AsRef::as_ref));
+        let places = self.ownership.set_slice(before, after);
+        let is_of_api = before.or(after).is_some_and(is_api);
+        let mut services = match new {
+            Some(slice) => self.slices.upsert(Arc::clone(slice)),
+            None => Vec::from_iter(self.slices.remove(key)),
+        };
+        let follows_endpoints =
+            |s: &Arc<Service>| s.external_policy == TrafficPolicy::Local && uses_node_ips(self, s);
+        services.retain(|key| self.services.get(key).is_some_and(follows_endpoints));
+        self.dirty.services.extend(services);
+        if is_of_api {
             return self.owners_moved(&places);
         }
         self.pods_moved(&places)
@@ -498,6 +513,29 @@ impl State {
     /// All Services.
     pub fn services(&self) -> &BTreeMap<ObjectKey, Arc<Service>> {
         &self.services
+    }
+
+    /// Looks up a Node by name. Unstable.
+    #[doc(hidden)]
+    pub fn node(&self, name: &str) -> Option<&Node> {
+        self.nodes.get(name).map(AsRef::as_ref)
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().map(AsRef::as_ref)
+    }
+
+    /// A counter that rises whenever a Node changes.
+    pub(crate) fn nodes_version(&self) -> u64 {
+        self.nodes_version
+    }
+
+    pub(crate) fn node_ip_scope(&self) -> NodeIpScope {
+        self.node_ip_scope
+    }
+
+    pub(crate) fn slices(&self) -> &EndpointIndex {
+        &self.slices
     }
 
     /// The labels of the namespaces.

@@ -5,6 +5,7 @@
 //! prediction.
 
 mod api_servers;
+mod own_ips;
 mod stray;
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use std::time::Instant;
 use ferrolb_api::ObjectKey;
 use ferrolb_api::change::{Batch, Change};
 use ferrolb_api::delta::Delta;
+use ferrolb_api::internal::NODE_IPS_POOL;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::Problem;
 use ferrolb_api::problem::list::{lines, news, only_in};
@@ -26,12 +28,13 @@ use ferrolb_controller::Outcome;
 use ferrolb_controller::allocator::Allocator;
 use ferrolb_controller::assignment::{Assignment, Assignments};
 use ferrolb_controller::cluster::{assignments, lease, shown};
-use ferrolb_controller::internal::ForeignStatuses;
+use ferrolb_controller::internal::{ForeignStatuses, NodeIps};
 use ferrolb_controller::state::{Dirty, Settings, State};
 use ferrolb_speaker::snapshot::{Address, Reserved};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use self::own_ips::OwnIps;
 use self::stray::StrayAddresses;
 use crate::agreement::machine::View;
 use crate::agreement::table::Name;
@@ -52,6 +55,8 @@ pub struct Observed {
     /// Whether the initial list of objects has arrived.
     has_initial_list: bool,
     strays: StrayAddresses,
+    node_ips: NodeIps,
+    own_ips: OwnIps,
     foreign: ForeignStatuses,
     keeps_foreign: watch::Receiver<bool>,
     /// The name of this node. Empty in a read-only client such as the CLI.
@@ -74,6 +79,8 @@ impl Observed {
             problems: Vec::new(),
             has_initial_list: false,
             strays: StrayAddresses::default(),
+            node_ips: NodeIps::default(),
+            own_ips: OwnIps::default(),
             foreign: ForeignStatuses::default(),
             keeps_foreign: watch::channel(false).1,
             me: String::new(),
@@ -193,6 +200,9 @@ impl Observed {
             }
             self.touched.insert(key);
         }
+        let on_nodes = self.node_ips.decide(&self.state, &dirty);
+        self.touched.extend(on_nodes.iter().cloned());
+        self.own_ips.mark_stale(on_nodes);
         if dirty.all {
             // The pool of any address may have changed.
             self.touched.extend(self.state.services().keys().cloned());
@@ -231,12 +241,7 @@ impl Observed {
             // Only running agents remember a deleted pool, so the VIP works until they restart.
             Some(why) if is_pool_deleted && why.is_problem() => (why.reason, why.message.clone()),
             _ if !service.ingress.is_empty() => (Reason::Allocated, foreign.unwrap_or_default()),
-            Some(outcome) if outcome.is_problem() => (outcome.reason, outcome.message.clone()),
-            _ => (
-                Reason::NotSettled,
-                "the controller has not assigned a load-balancer IP yet: is `ferrolb controller` running?"
-                    .to_owned(),
-            ),
+            _ => explain_status(service, outcome),
         };
         Allocation {
             service: Arc::clone(self.strays.delivered(service)),
@@ -254,6 +259,28 @@ impl Observed {
             info!("resolved: {problem}");
         }
         self.problems = problems;
+    }
+}
+
+/// Explains the status of a Service, given the predicted `outcome` of its allocation.
+fn explain_status(service: &Service, outcome: Option<&Outcome>) -> (Reason, String) {
+    match outcome {
+        _ if !service.ingress.is_empty() => (Reason::Allocated, String::new()),
+        Some(outcome) if outcome.is_problem() => (outcome.reason, outcome.message.clone()),
+        _ => (
+            Reason::NotSettled,
+            "the controller has not assigned a load-balancer IP yet: is `ferrolb controller` running?".to_owned(),
+        ),
+    }
+}
+
+fn explain_node_ips(service: &Arc<Service>, outcome: &Outcome) -> Allocation {
+    let (reason, message) = explain_status(service, Some(outcome));
+    Allocation {
+        service: Arc::clone(service),
+        pool: Some(NODE_IPS_POOL.into()),
+        reason,
+        message,
     }
 }
 
@@ -294,6 +321,13 @@ impl Authority for Observed {
             }
         }
         let mut speaker = batch.changes.clone();
+        self.own_ips.rewrite(
+            &mut batch.changes,
+            &self.me,
+            &self.state,
+            &self.node_ips,
+            &self.strays,
+        );
         if earlier.is_none() {
             let servers = self.state.settings().api_servers.iter();
             speaker.splice(..0, servers.map(api_servers::slice));
@@ -348,7 +382,10 @@ impl Authority for Observed {
     fn allocation(&self, service: &ObjectKey) -> Option<Allocation> {
         let outcome = self.allocator.outcomes().get(service);
         let service = self.state.services().get(service)?;
-        Some(self.explain(service, outcome))
+        Some(match self.node_ips.get(&service.key) {
+            Some(listing) => explain_node_ips(service, &listing.outcome),
+            None => self.explain(service, outcome),
+        })
     }
 
     fn touched(&mut self) -> BTreeSet<ObjectKey> {

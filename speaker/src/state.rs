@@ -12,6 +12,7 @@ use ferrolb_api::bgp::BgpObjects;
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::L2Advertisement;
 use ferrolb_api::endpoints::EndpointIndex;
+use ferrolb_api::internal::is_marked_for_node_ips;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::ownership::{Connected, Owner, Ownership, is_api};
 use ferrolb_api::small_set::SmallSet;
@@ -108,8 +109,10 @@ impl State {
                 let transitions = self.external_ips.set_service(&key, Some(&service));
                 self.follow(transitions, dirty);
                 dirty.add(self.external_ips.of(&key));
-                // The IPs of a Service with another `loadBalancerClass` belong to another load balancer.
-                if service.balancer(self.class.as_deref()) != Balancer::Ours {
+                // The IPs of a Service with another `loadBalancerClass` belong to another load balancer. Node IPs are never announced.
+                if service.balancer(self.class.as_deref()) != Balancer::Ours
+                    || is_marked_for_node_ips(&service)
+                {
                     self.services.remove(&key);
                     return;
                 }

@@ -84,7 +84,7 @@ fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
     Some(match reason {
         R::NotProxied | R::OtherClass | R::Unreadable => Stage::Ours,
         R::AddressOwned if has_address => Stage::Announced,
-        R::NotSettled if !has_address => Stage::Address,
+        R::NotSettled | R::NodeNotSelected | R::NoLocalEndpoint if !has_address => Stage::Address,
         R::NoPool
         | R::PoolExhausted
         | R::QuotaReached

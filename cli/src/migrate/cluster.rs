@@ -17,7 +17,7 @@ use super::plan::{Change, Goal, Side, Step};
 use super::session::{Session, SessionArgs};
 use crate::explain::run_on_node;
 use crate::survey;
-use crate::survey::facts::{Survey, reassigned};
+use crate::survey::facts::{Survey, unadopted};
 use crate::survey::workload::{self, Workload};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -285,7 +285,7 @@ impl<'a> Cluster<'a> {
             Goal::Allocation(class) => {
                 let now = survey::collect(self.connection, &self.survey.pool_namespace).await;
                 let now = now.map_err(|error| error.to_string())?;
-                let contested = reassigned(&now, class.as_deref()).next();
+                let contested = unadopted(&now, class.as_deref());
                 contested.map_or(Ok(()), |one| {
                     Err(format!(
                         "Service {} still has the status that {} wrote: stop that controller",

@@ -75,7 +75,9 @@ pub(crate) fn main(args: &InspectArgs) -> Result<(), Error> {
             .map(ToString::to_string)
     };
     let is_missing = |a: &AddressStatus| {
-        !a.is_announced() && !matches!(a.reason, Reason::NoAdvertisement | Reason::NodeNotSelected)
+        !a.is_announced()
+            && !a.is_lent()
+            && !matches!(a.reason, Reason::NoAdvertisement | Reason::NodeNotSelected)
     };
     let unannounced = node
         .services

@@ -16,7 +16,8 @@ use super::inspect::Inspection;
 use super::plan::{Change, Goal, Side, Step, immediate, plan, step};
 use crate::args::Proxy;
 use crate::survey::distribution::Distribution;
-use crate::survey::facts::{Survey, reassigned, running, workloads};
+use crate::survey::facts::{Survey, running, unadopted, workloads};
+use crate::survey::foreign::CLOUD_FINALIZER;
 use crate::survey::judge::STOP_SERVICE_LB;
 use crate::survey::workload::{METALLB, Program};
 
@@ -88,6 +89,7 @@ impl<'a> Planner<'a> {
         if self.class.is_some() || running(self.survey, &[Program::ServiceLb]).is_empty() {
             self.assign(&[ALLOCATION, ANNOUNCEMENT], Some(Holder::Ferrolb));
             self.await_foreign_services();
+            self.remove_service_lb_finalizers();
         } else {
             self.assign(&[ANNOUNCEMENT], Some(Holder::Ferrolb));
             self.migration.remaining.push(STOP_SERVICE_LB.to_owned());
@@ -201,16 +203,33 @@ impl<'a> Planner<'a> {
     }
 
     fn await_foreign_services(&mut self) {
-        if reassigned(self.survey, self.class).next().is_some() {
+        if unadopted(self.survey, self.class).is_some() {
             let assigned = Goal::Allocation(self.class.map(str::to_owned));
             self.migration.steps.extend([
-                step("Wait until the new IPs are assigned", Vec::new(), assigned),
                 step(
-                    "Wait until the new IPs are announced",
+                    "Wait until ferrolb has assigned the IPs",
+                    Vec::new(),
+                    assigned,
+                ),
+                step(
+                    "Wait until the IPs are announced",
                     Vec::new(),
                     Goal::Announcements(Side::Ferrolb),
                 ),
             ]);
+        }
+    }
+
+    /// A disabled ServiceLB leaves its finalizer behind, so a deleted Service would keep its ports on the nodes forever.
+    fn remove_service_lb_finalizers(&mut self) {
+        let changes = Vec::from_iter(self.survey.finalized.iter().map(|key| Change {
+            kind: "Service",
+            key: key.clone(),
+            patch: json!({"metadata": {"$deleteFromPrimitiveList/finalizers": [CLOUD_FINALIZER]}}),
+        }));
+        if self.class.is_none() && !changes.is_empty() {
+            let title = "Remove ServiceLB's finalizer from the Services";
+            self.migration.steps.push(immediate(title, changes));
         }
     }
 

@@ -112,6 +112,8 @@ pub(crate) struct Survey {
     /// The image of the last Helm release, which the `ferrolb-roles` ConfigMap keeps after an uninstall.
     pub(crate) last_image: Option<String>,
     pub(crate) foreign: Vec<ForeignStatus>,
+    /// The Services with ServiceLB's finalizer. Empty unless the controller runs with `--node-ips`.
+    pub(crate) finalized: Vec<ObjectKey>,
     /// A message for each kube-vip or Cilium annotation that ferrolb ignores.
     pub(crate) ignored_annotations: Vec<String>,
     /// For each Linux node, whether a label excludes it from load balancers.
@@ -153,4 +155,10 @@ pub(crate) fn reassigned<'a>(
 ) -> impl Iterator<Item = &'a ForeignStatus> {
     let foreign = survey.foreign.iter();
     foreign.filter(move |one| !one.is_kept && one.class.as_deref() == class)
+}
+
+/// A Service of the class whose status ferrolb's controller has yet to write in a takeover.
+pub(crate) fn unadopted<'a>(survey: &'a Survey, class: Option<&str>) -> Option<&'a ForeignStatus> {
+    let mut foreign = survey.foreign.iter();
+    foreign.find(|one| (one.gets_node_ips || !one.is_kept) && one.class.as_deref() == class)
 }

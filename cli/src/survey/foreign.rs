@@ -6,12 +6,16 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::internal::set_status_manager;
 use ferrolb_api::object::Object;
-use ferrolb_controller::internal::ForeignStatuses;
+use ferrolb_controller::internal::{ForeignStatuses, NodeIpScope, NodeIps};
+use ferrolb_controller::state::Dirty;
 use ferrolb_controller::{State, cluster, desired};
 use ferrolb_source::decode::{self, Decoded};
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
+
+/// The finalizer that a cloud provider, such as k3s ServiceLB, adds to its Services.
+pub(crate) const CLOUD_FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
 
 /// A load-balancer status that a controller other than ferrolb or MetalLB wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,14 +29,40 @@ pub(crate) struct ForeignStatus {
     pub(crate) ingress: Vec<String>,
     /// Whether the Service keeps all of `ingress` if ferrolb takes over its class.
     pub(crate) is_kept: bool,
+    /// Whether the Service gets node IPs instead of a pool IP.
+    pub(crate) gets_node_ips: bool,
+}
+
+/// The Services without a class that have ServiceLB's finalizer. Empty with another cloud provider, which needs the finalizer to delete its
+/// load balancers.
+pub(super) fn finalized(services: &[DynamicObject], nodes: &[DynamicObject]) -> Vec<ObjectKey> {
+    let mut providers = nodes
+        .iter()
+        .filter_map(|node| node.data["spec"]["providerID"].as_str());
+    let is_built_in = providers.any(|id| id.starts_with("k3s://") || id.starts_with("rke2://"));
+    services
+        .iter()
+        .filter(|s| is_built_in && s.data["spec"]["loadBalancerClass"].is_null())
+        .filter(|s| s.finalizers().iter().any(|name| name == CLOUD_FINALIZER))
+        .filter_map(|s| Some(ObjectKey::new(s.namespace()?, s.name_any())))
+        .collect()
+}
+
+/// Decodes the Nodes and EndpointSlices, which determine the node IPs of each Service.
+pub(super) fn topology(nodes: &[DynamicObject], slices: &[DynamicObject]) -> Vec<Change> {
+    let node = |node| upsert("v1", "Node", json!(node));
+    let slice = |slice| upsert("discovery.k8s.io/v1", "EndpointSlice", json!(slice));
+    let nodes = nodes.iter().filter_map(node);
+    nodes.chain(slices.iter().filter_map(slice)).collect()
 }
 
 /// The load-balancer statuses that third-party controllers wrote to `services`. `pools` are the IPAddressPools, and `legacy_config` is the
-/// text of MetalLB's old ConfigMap.
+/// text of MetalLB's old ConfigMap. `topology` is set if the controller runs with `--node-ips`.
 pub(super) fn statuses(
     services: &[DynamicObject],
     pools: &[DynamicObject],
     legacy_config: Option<&str>,
+    topology: Option<Vec<Change>>,
 ) -> Vec<ForeignStatus> {
     let legacy =
         legacy_config.map(|text| json!({"metadata": {"name": "config"}, "data": {"config": text}}));
@@ -43,9 +73,15 @@ pub(super) fn statuses(
     changes.extend(services.iter().filter_map(service));
 
     let (mut state, adopted) = (State::default(), cluster::assignments(&changes, None));
+    if let Some(topology) = topology {
+        state = state.with_node_ips(NodeIpScope::WithoutPool);
+        state.apply_all(&topology);
+    }
     state.used(&adopted);
     state.apply_all(&changes);
     let assignments = desired(&state, &adopted).assignments;
+    let mut node_ips = NodeIps::default();
+    node_ips.decide(&state, &Dirty::everything());
     let mut foreign = ForeignStatuses::default();
     foreign.are_kept = true;
     foreign.hide(&mut changes, None, false);
@@ -59,11 +95,14 @@ pub(super) fn statuses(
         let given = assignments.get(&service).map_or(&[][..], |a| &a.addresses);
         // An IP outside the pools stays only until a pool has a free IP.
         let kept = given.iter().filter(|ip| state.offered(**ip).is_some());
+        let listing = node_ips.get(&service);
+        let kept = kept.chain(listing.iter().flat_map(|one| &one.assignment.addresses));
         let kept = kept.filter(|ip| ingress.contains(&ip.to_string()));
         Some(ForeignStatus {
             class: text(&object.data["spec"]["loadBalancerClass"]),
             manager: foreign.manager(&service)?.to_owned(),
             is_kept: kept.count() == ingress.len(),
+            gets_node_ips: listing.is_some(),
             ingress,
             service,
         })
@@ -102,6 +141,20 @@ mod tests {
     }
 
     #[test]
+    fn a_takeover_keeps_node_ips_only_with_the_option() {
+        let services = [service("traefik", "k3s", json!([{"ip": "192.0.2.1"}]))];
+        let is_kept = |node_ip: Option<&str>| {
+            let node = json!({"metadata": {"name": "a"}, "status": {"addresses": [{"type": "InternalIP", "address": node_ip}]}});
+            let nodes = node_ip.map(|_| topology(&[serde_json::from_value(node).unwrap()], &[]));
+            statuses(&services, &[], None, nodes)[0].is_kept
+        };
+        assert_eq!(
+            [Some("192.0.2.1"), Some("192.0.2.2"), None].map(is_kept),
+            [true, false, false]
+        );
+    }
+
+    #[test]
     fn a_takeover_keeps_one_pool_ip_per_service_and_nothing_else() {
         let services = [
             service("inside", "kube-vip", json!([{"ip": "192.0.2.10"}])),
@@ -117,8 +170,13 @@ mod tests {
         let pool = json!({"metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.8/29"]}});
         let legacy = "address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.8/29]}]";
         for found in [
-            statuses(&services, &[serde_json::from_value(pool).unwrap()], None),
-            statuses(&services, &[], Some(legacy)),
+            statuses(
+                &services,
+                &[serde_json::from_value(pool).unwrap()],
+                None,
+                None,
+            ),
+            statuses(&services, &[], Some(legacy), None),
         ] {
             assert_eq!(
                 Vec::from_iter(found.iter().map(|f| (f.service.name(), f.is_kept))),

@@ -150,7 +150,7 @@ fn changed_services(survey: &Survey, class: Option<&str>) -> [CheckStep; 2] {
         )
     }));
     if !changed.is_empty() {
-        changed.push("To keep one IP per family, add it to a pool (`ferrolb migrate config` converts pools). Stop that controller before the takeover".to_owned());
+        changed.push("To keep one IP per family, add it to a pool (`ferrolb migrate config` converts pools). To keep node IPs, set the chart's value nodeIPs=true. Stop that controller before the takeover".to_owned());
     }
     let warning = |title, all: &[String]| {
         step(

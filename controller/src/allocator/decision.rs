@@ -20,6 +20,7 @@ use super::node_ports::Numbered;
 use super::request::{Families, Family, Request, Source, list};
 use super::search::{Choice, Search, keeps, satisfied};
 use crate::assignment::Assignment;
+use crate::node_ips::scope::uses_node_ips;
 use crate::outcome::Outcome;
 use crate::pool::Pools;
 use crate::pool::sharing::Terms;
@@ -320,7 +321,11 @@ impl Decision {
         }
     }
 
+    /// The load balancer that gives the Service a pool IP. A Service on node IPs needs none.
     fn balancer(&self, state: &State) -> Balancer {
+        if uses_node_ips(state, &self.service) {
+            return Balancer::None;
+        }
         self.service.balancer(state.settings().class.as_deref())
     }
 

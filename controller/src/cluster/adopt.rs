@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ferrolb_api::change::Change;
 use ferrolb_api::crd::AddressRange;
+use ferrolb_api::internal::is_marked_for_node_ips;
 use ferrolb_api::object::Object;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::Service;
@@ -13,7 +14,9 @@ use ferrolb_api::view::service::Balancer;
 use ferrolb_api::{Family, ObjectKey};
 
 use crate::assignment::{Assignment, Assignments};
+use crate::node_ips::scope::uses_node_ips;
 use crate::pool::sharing::Terms;
+use crate::state::State;
 
 /// The initial assignments of a starting controller.
 #[derive(Debug, Default)]
@@ -21,6 +24,17 @@ pub(super) struct Adopted {
     pub(super) assignments: Assignments,
     /// The duplicate VIPs that were excluded from `assignments`.
     pub(super) duplicates: Vec<InheritedDuplicate>,
+}
+
+/// Drops the Services that use node IPs, whose statuses are neither duplicates nor forged.
+pub(super) fn exclude_node_ips(adopted: &mut Adopted, state: &State) {
+    let uses_pools = |key: &ObjectKey| {
+        let service = state.services().get(key);
+        service.is_none_or(|service| !uses_node_ips(state, service))
+    };
+    adopted.duplicates.retain(|one| uses_pools(&one.loser));
+    let all = std::mem::take(&mut adopted.assignments).into_iter();
+    adopted.assignments = all.filter(|(key, _)| uses_pools(key)).collect();
 }
 
 /// Corrects each assignment's pool name, using the ranges that the pools `had` before startup.
@@ -121,9 +135,9 @@ pub(super) fn agree_to_share(one: &Service, other: &Service) -> bool {
     Terms::of(one).clash(&Terms::of(other)) != Some(Reason::AddressInUse)
 }
 
-/// The assignment in a Service's status, if it is a LoadBalancer Service of `class`.
+/// The pool assignment in a Service's status, if it is a LoadBalancer Service of `class`.
 pub fn shown(service: &Service, class: Option<&str>) -> Option<Assignment> {
-    if service.balancer(class) != Balancer::Ours {
+    if service.balancer(class) != Balancer::Ours || is_marked_for_node_ips(service) {
         return None;
     }
     let mut addresses: Vec<IpAddr> = Vec::new();

@@ -263,7 +263,7 @@ fn patch(write: &Write) -> Patch<Value> {
     }
     let [name, older] = PREFIXES.map(|prefix| format!("{prefix}{ALLOCATED_FROM}"));
     if write.addresses.is_empty() {
-        metadata["annotations"] = json!({name: null, older: null});
+        metadata["annotations"] = json!({name: write.pool, older: null});
         let status = json!({"loadBalancer": {"ingress": null}});
         return Patch::Merge(json!({"metadata": metadata, "status": status}));
     }

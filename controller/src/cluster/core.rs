@@ -16,7 +16,7 @@ use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 use tracing::{info, warn};
 
-use super::adopt::{adopt, correct_pools, remove_forged, shown};
+use super::adopt::{adopt, correct_pools, exclude_node_ips, remove_forged, shown};
 use super::diff::{Write, diff};
 use super::duplicate::{Duplicate, DuplicateDetector};
 use super::event::{Event, Limiter};
@@ -31,14 +31,26 @@ use super::recent::RecentAddresses;
 use super::verdict::Verdict;
 use crate::allocator::Allocator;
 use crate::assignment::Assignments;
+use crate::node_ips::NodeIps;
+use crate::node_ips::scope::NodeIpScope;
 use crate::outcome::Outcome;
 use crate::state::{Settings, State};
+
+/// Which Service statuses the controller writes, and with which IPs.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Mandate {
+    /// Never change a status that a controller other than ferrolb or MetalLB wrote.
+    pub keeps_foreign: bool,
+    /// Give node IPs to Services that neither have nor request a pool IP.
+    pub node_ips: bool,
+}
 
 /// The controller without its I/O.
 #[derive(Debug)]
 pub(super) struct Core {
     state: State,
     allocator: Allocator,
+    node_ips: NodeIps,
     queue: Queue,
     handovers: Handovers,
     duplicates: DuplicateDetector,
@@ -58,12 +70,18 @@ pub(super) struct Core {
 }
 
 impl Core {
-    pub(super) fn new(settings: Settings, keeps_foreign: bool) -> Self {
+    pub(super) fn new(settings: Settings, mandate: Mandate) -> Self {
         let mut foreign = ForeignStatuses::default();
-        foreign.are_kept = keeps_foreign;
+        foreign.are_kept = mandate.keeps_foreign;
+        let scope = if mandate.node_ips {
+            NodeIpScope::WithoutPool
+        } else {
+            NodeIpScope::ClassOnly
+        };
         Self {
             foreign,
-            state: State::new(settings),
+            state: State::new(settings).with_node_ips(scope),
+            node_ips: NodeIps::default(),
             allocator: Allocator::new(Assignments::new()),
             queue: Queue::default(),
             handovers: Handovers::default(),
@@ -111,6 +129,7 @@ impl Core {
         self.state.apply_all(&batch.changes);
         events.extend(self.follow_up(&before));
         if let Some(mut adopted) = adopted {
+            exclude_node_ips(&mut adopted, &self.state);
             correct_pools(
                 &mut adopted.assignments,
                 self.state.settings().known.as_deref().unwrap_or_default(),
@@ -225,7 +244,7 @@ impl Core {
     /// All current problems with the input, the pools and the requests of Services.
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         let unmet = self.reported.keys().take(MAX_PROBLEMS);
-        let unmet = unmet.filter_map(|key| self.allocator.outcomes().get(key)?.problem(key));
+        let unmet = unmet.filter_map(|key| self.outcome_of(key)?.problem(key));
         let known = self.problems.iter().chain(self.state.problems());
         let known = known.chain(&self.unused).cloned();
         known.chain(self.state.unadvertised()).chain(unmet)
@@ -293,8 +312,9 @@ impl Core {
         let dirty = self.state.take_dirty();
         self.allocator.advance(now);
         let before = self.allocator.assignments().clone();
-        let changed = self.allocator.decide(&self.state, &dirty);
+        let mut changed = self.allocator.decide(&self.state, &dirty);
         self.recent.begin(&changed, &before, &self.allocator, now);
+        changed.extend(self.node_ips.decide(&self.state, &dirty));
         if dirty.all {
             self.strays = self.strays(self.allocator.assignments());
         }
@@ -316,9 +336,9 @@ impl Core {
         concerned.extend(released);
         for key in &concerned {
             if self.state.services().contains_key(key) {
-                let want = self
-                    .write(key)
-                    .filter(|write| !self.handovers.delays(write));
+                let want = self.write(key).filter(|write| {
+                    self.node_ips.get(key).is_some() || !self.handovers.delays(write)
+                });
                 self.queue.want(key, want, now);
             } else {
                 self.queue.forget(key);
@@ -327,8 +347,19 @@ impl Core {
         events
     }
 
+    /// Why a Service has its node IPs or pool IPs, or has none.
+    fn outcome_of(&self, key: &ObjectKey) -> Option<&Outcome> {
+        let on_nodes = self.node_ips.get(key).map(|listing| &listing.outcome);
+        on_nodes.or_else(|| self.allocator.outcomes().get(key))
+    }
+
     /// The status write that a Service needs. `None` if the Service is up to date or deleted.
     fn write(&self, key: &ObjectKey) -> Option<Write> {
+        let service = self.state.services().get(key)?;
+        if let Some(listing) = self.node_ips.get(key) {
+            let class = service.load_balancer_class.as_deref();
+            return diff(service, Some(&listing.assignment), &[], class);
+        }
         let given = self.allocator.assignments().get(key).map(AsRef::as_ref);
         let outcome = self.allocator.outcomes().get(key);
         let clashing = given.filter(|_| outcome.is_some_and(|o| o.reason == Reason::PortClash));
@@ -338,15 +369,16 @@ impl Core {
         let sharers: Vec<&Service> = sharers
             .filter_map(|key| Some(&**services.get(&key)?))
             .collect();
-        diff(services.get(key)?, given, &sharers, self.class())
+        diff(service, given, &sharers, self.class())
     }
 
     /// The event for a Service whose allocation failed, if the outcome differs from the one last reported. `touched`: the Service itself
     /// changed. A pool change causes no event for a Service that still fails for the same reason. Appends the problems to log to `new`.
     fn outcome(&mut self, key: &ObjectKey, touched: bool, new: &mut Vec<Problem>) -> Option<Event> {
         let service = self.state.services().get(key);
-        let ours = service.filter(|s| s.balancer(self.class()) == Balancer::Ours);
-        let outcome = self.allocator.outcomes().get(key);
+        let on_nodes = self.node_ips.get(key).is_some();
+        let ours = service.filter(|s| on_nodes || s.balancer(self.class()) == Balancer::Ours);
+        let outcome = self.outcome_of(key);
         let wrong = outcome.filter(|o| o.is_problem() && o.reason != Reason::NotProxied);
         let (Some(service), Some(outcome)) = (ours, wrong) else {
             self.reported.remove(key);
@@ -412,12 +444,12 @@ impl Core {
     ) -> Option<Event> {
         let write = self.queue.done(key, result, now, chance)?;
         let pool = write.pool.as_deref().unwrap_or_default();
-        if write.addresses.is_empty() {
+        if write.releases() {
             info!(event = "clearAssignment", service = %key, "load-balancer IPs released");
         } else if write.addresses != write.before {
             info!(event = "ipAllocated", service = %key, addresses = ?write.addresses, pool, "addresses assigned");
         }
-        let event = Event::written(&write, self.allocator.outcomes().get(key))?;
+        let event = Event::written(&write, self.outcome_of(key))?;
         self.limiter.allow(key, now).then_some(event)
     }
 }

@@ -37,6 +37,11 @@ pub struct Write {
 }
 
 impl Write {
+    /// Whether the write clears the status, and does not only annotate a Service that waits for node IPs.
+    pub(super) fn releases(&self) -> bool {
+        self.addresses.is_empty() && (self.pool.is_none() || !self.before.is_empty())
+    }
+
     /// Whether both status writes have the same result, regardless of the previous status.
     pub(super) fn same(&self, other: &Self) -> bool {
         (&self.uid, &self.addresses, &self.ports, &self.pool)

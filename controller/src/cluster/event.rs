@@ -79,7 +79,7 @@ pub struct Event {
 impl Event {
     /// The event for a completed status write, if it changed or cleared the VIPs.
     pub(super) fn written(write: &Write, outcome: Option<&Outcome>) -> Option<Self> {
-        let (kind, note) = if write.addresses.is_empty() {
+        let (kind, note) = if write.releases() {
             let why = outcome.map(|o| &*o.message).filter(|why| !why.is_empty());
             (
                 EventKind::Cleared,

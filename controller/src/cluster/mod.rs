@@ -12,7 +12,7 @@
 
 mod adopt;
 pub mod api;
-mod core;
+pub(crate) mod core;
 mod diff;
 mod duplicate;
 mod event;

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
 use super::api::events::insist;
-use super::core::Core;
+use super::core::{Core, Mandate};
 use super::event::Event;
 use super::lease::ReportedOwners;
 use super::meter::Meter;
@@ -65,10 +65,19 @@ pub async fn run<S: Source, W: Writer>(
     meter: &Meter,
     stop: impl Future<Output = ()>,
 ) {
-    run_controller(source, writer, settings, reports, meter, stop, false).await;
+    run_controller(
+        source,
+        writer,
+        settings,
+        reports,
+        meter,
+        stop,
+        Mandate::default(),
+    )
+    .await;
 }
 
-/// Like [`run`]. With `keeps_foreign`, never changes a Service status that a controller other than ferrolb or MetalLB wrote.
+/// Like [`run`], with the options that the released [`Settings`] cannot hold.
 pub async fn run_controller<S: Source, W: Writer>(
     mut source: S,
     writer: &W,
@@ -76,10 +85,10 @@ pub async fn run_controller<S: Source, W: Writer>(
     mut reports: Reports,
     meter: &Meter,
     stop: impl Future<Output = ()>,
-    keeps_foreign: bool,
+    mandate: Mandate,
 ) {
     let corrects = settings.class.is_none();
-    let mut core = Core::new(settings, keeps_foreign);
+    let mut core = Core::new(settings, mandate);
     let slot = || meter.problems().slot();
     let (problems, write_failures) = (slot(), slot());
     let mut first_batch_due = Some(now() + STARTUP_GRACE);

@@ -6,6 +6,7 @@ mod foreign;
 mod harness;
 mod histories;
 mod life;
+mod node_ips;
 mod reuse;
 mod starts;
 mod verdicts;

@@ -2,6 +2,10 @@
 # pools once MetalLB is not running. You can also define your own IPAddressPools.
 pools: {}
 
+# Use the nodes' own IPs as load-balancer IPs, as k3s ServiceLB does. This needs no pool. Services that have or request a pool IP still use
+# the pools.
+nodeIPs: false
+
 # The datapath on nodes where ferrolb is the service proxy: ipvs, nftables, or auto for IPVS wherever the host supports it.
 # none: ferrolb never becomes the proxy, and only assigns and announces VIPs.
 proxy: auto

@@ -359,3 +359,35 @@ fn before_a_takeover_foreign_ips_are_served_and_announced_only_from_a_pool() {
     assert_eq!(reason(&observed, "out"), Reason::OutsidePools);
     assert_eq!(observed.tick(Instant::now()).proxy, None);
 }
+
+#[test]
+fn the_proxy_gets_only_its_own_node_ips_even_if_the_status_lists_an_unknown_node() {
+    let node = |labels: &str| {
+        format!(
+            "{{apiVersion: v1, kind: Node, metadata: {{name: a, labels: {{{labels}}}}}, status: {{addresses: [{{type: InternalIP, address: 192.0.2.1}}]}}}}\n"
+        )
+    };
+    let annotation = "default, annotations: {metallb.io/ip-allocated-from-pool: <node-ips>}";
+    let web = service("web", "", "{ingress: [{ip: 192.0.2.2}]}").replace("default", annotation);
+    let mut observed = Observed::new(Settings::default()).on("a");
+    let mut delivered = |text: &str| {
+        let objects = ferrolb_source::files::document::read("test.yaml", "default", text).objects;
+        let batch = Batch {
+            changes: objects
+                .into_iter()
+                .map(|o| Change::Upsert(o.object))
+                .collect(),
+            ..Batch::default()
+        };
+        let changes = observed.source(batch, Instant::now()).proxy.unwrap();
+        Vec::from_iter(changes.iter().filter_map(|change| match change {
+            Change::Upsert(Object::Service(s)) => Some(format!("{:?}", Vec::from_iter(s.vips()))),
+            _ => None,
+        }))
+    };
+    assert_eq!(delivered(&[node(""), web].join("---\n")), ["[192.0.2.1]"]);
+    assert_eq!(
+        delivered(&node("svccontroller.k3s.cattle.io/enablelb: 'false'")),
+        ["[]"]
+    );
+}

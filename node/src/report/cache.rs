@@ -14,6 +14,7 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::change::Change;
 use ferrolb_api::delta::Delta;
 use ferrolb_api::endpoints::{EndpointIndex, elsewhere, services_by_name};
+use ferrolb_api::internal::is_marked_for_node_ips;
 use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::problem::list::only_in;
 use ferrolb_api::problem::{Consequence, Problem};
@@ -572,7 +573,8 @@ impl StatusCache {
     fn refused(&self, service: &Service, proxied: &Proxied, reason: Reason) -> Refused {
         let lacks_scheduler = proxied.scheduler_refused == Some(NoScheduler::Lacking);
         let is_at_vip = |s: &ServerStatus| {
-            s.refused == Some(Reason::HostListens) && service.vips().any(|ip| ip == s.addr.ip())
+            s.refused == Some(Reason::HostListens)
+                && (is_marked_for_node_ips(service) || service.vips().any(|ip| ip == s.addr.ip()))
         };
         let keeps_port = proxied
             .ports

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ferrolb_api::endpoints::EndpointIndex;
+use ferrolb_api::internal::NODE_IPS_POOL;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, ServiceType, TargetPort, TrafficPolicy};
@@ -58,11 +59,14 @@ pub struct ServiceFacts<'a> {
 /// Decides the status of a Service. Two costly facts are collected on demand: `orphan` returns why no node announces a VIP, and `hint`
 /// names an object that may have been meant for a Service without endpoints.
 pub fn decide(
-    facts: ServiceFacts<'_>,
+    mut facts: ServiceFacts<'_>,
     orphan: impl FnOnce(&AddressStatus) -> (Reason, String),
     hint: impl FnOnce() -> Option<String>,
 ) -> ServiceStatus {
     let view = &facts.allocation.service;
+    if uses_node_ips(facts.allocation) {
+        facts.vips = view.vips().map(node_ip_status).collect();
+    }
     let (mut state, mut reason, mut message) = first_fault(&facts, orphan, hint);
     if let Some(slices) = facts.slices
         && let Some(text) = local_policy_fault(reason, view, &facts.vips, slices)
@@ -104,6 +108,22 @@ pub fn decide(
         state,
         reason,
         message,
+    }
+}
+
+fn uses_node_ips(allocation: &Allocation) -> bool {
+    allocation.pool.as_deref() == Some(NODE_IPS_POOL)
+}
+
+/// The status of a node IP, which needs no announcer.
+fn node_ip_status(ip: IpAddr) -> AddressStatus {
+    AddressStatus {
+        ip,
+        node: None,
+        interfaces: Default::default(),
+        reason: Reason::Programmed,
+        barred: None,
+        bgp: None,
     }
 }
 
@@ -224,7 +244,10 @@ fn first_fault(
     }
     match allocation.reason {
         Reason::Allocated | Reason::NotLoadBalancer | Reason::OtherClass => {}
-        reason @ (Reason::NoMajority | Reason::NotSettled) => {
+        reason @ (Reason::NoMajority
+        | Reason::NotSettled
+        | Reason::NoLocalEndpoint
+        | Reason::NodeNotSelected) => {
             return (ServiceState::Pending, reason, allocation.message.clone());
         }
         reason => return (ServiceState::Refused, reason, allocation.message.clone()),
@@ -278,11 +301,12 @@ fn first_fault(
         );
     }
     if let Some(vip) = vips.first() {
-        let mut text = format!(
-            "{} is announced {}",
-            vip.ip,
-            vip.announcers().unwrap_or_default()
-        );
+        let mut text = if uses_node_ips(allocation) {
+            "the nodes serve the Service on their own IPs".to_owned()
+        } else {
+            let announcers = vip.announcers().unwrap_or_default();
+            format!("{} is announced {announcers}", vip.ip)
+        };
         if let Some(missing) = missing().flatten() {
             text = format!("{text}; {missing}");
         }

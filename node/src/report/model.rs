@@ -347,7 +347,7 @@ pub struct AddressStatus {
 }
 
 impl AddressStatus {
-    /// Whether the VIP is a node or API server IP that a pool lends to Services, and so needs no announcement.
+    /// Whether the VIP is a node or API server IP that Services may use, and so needs no announcement.
     pub fn is_lent(&self) -> bool {
         self.reason == Reason::Programmed
     }

@@ -32,6 +32,8 @@ const CONTROLLERS: [&str; 9] = [
     "serviceaccount-token-controller",
     "root-ca-certificate-publisher-controller",
 ];
+/// The IPv6 ClusterIPs of Services that ask for them. Real nodes have only IPv4.
+const SERVICE_CIDR6: &str = "fd00:96::/112";
 /// The range from which real nodes get their podCIDR.
 const POD_CIDR: &str = "10.244.0.0/16";
 /// The time limit for each process.
@@ -54,6 +56,7 @@ pub(super) struct Daemons {
     apiserver: Option<Process>,
     etcd: Process,
     etcd_port: u16,
+    service_cidrs: String,
     access: Access,
     host: Netns,
     folder: PathBuf,
@@ -82,6 +85,10 @@ impl Daemons {
             apiserver: None,
             etcd,
             etcd_port,
+            service_cidrs: match controllers {
+                Controllers::Workloads => format!("{SERVICE_CIDR},{SERVICE_CIDR6}"),
+                Controllers::All => SERVICE_CIDR.to_owned(),
+            },
             access: Access::new(server, folder, folder),
             host,
             folder: folder.to_path_buf(),
@@ -238,7 +245,7 @@ impl Daemons {
             ),
             ("service-account-key-file", file("sa.pub")),
             ("service-account-signing-key-file", file("sa.key")),
-            ("service-cluster-ip-range", SERVICE_CIDR.to_owned()),
+            ("service-cluster-ip-range", self.service_cidrs.clone()),
             ("audit-policy-file", file("audit-policy.json")),
             ("audit-log-path", file("audit.log")),
             ("allow-privileged", "true".to_owned()),

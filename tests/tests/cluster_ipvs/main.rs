@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod change;
+mod node_ips;
 mod port_clash;
 // The same tests as in `kernel`, with the manifests on an API server.
 #[path = "../kernel/rows.rs"]

@@ -99,3 +99,17 @@ fn a_second_apply_changes_nothing_and_undo_keeps_the_fallback_until_kube_proxy_s
     );
     assert_eq!(values(&planner(&absent).rollback(), PROXY), ["fallback"]);
 }
+
+#[test]
+fn apply_removes_the_finalizer_only_after_service_lb_has_stopped() {
+    for (images, is_removed) in [(&["klipper-lb"][..], false), (&[], true)] {
+        let survey = Survey {
+            finalized: vec![ObjectKey::new("kube-system", "traefik")],
+            ..cluster(json!({}), images)
+        };
+        let nodes = nodes(json!({"isProxy": true}));
+        let migration = Planner::new(&survey, &nodes, None, "own").takeover(Proxy::Auto);
+        let mut changes = migration.steps.iter().flat_map(|step| &step.changes);
+        assert_eq!(changes.any(|change| change.kind == "Service"), is_removed);
+    }
+}

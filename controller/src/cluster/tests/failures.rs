@@ -190,7 +190,7 @@ async fn a_controller_that_has_nothing_under_way_stops_at_once() {
 #[test]
 fn a_pool_that_cannot_be_used_gets_an_event_once() {
     let now = std::time::Instant::now();
-    let mut core = Core::new(Settings::default(), false);
+    let mut core = Core::new(Settings::default(), Default::default());
     let lan = ObjectKey::new("metallb-system", "lan");
     let text = "is no range".to_owned();
     let unreadable = Problem::new(

@@ -19,6 +19,7 @@ use super::super::Reports;
 use super::super::lease::ReportedOwners;
 use super::super::meter::Meter;
 use super::super::{Event, PoolStatus, Verdict, Write, Writer, known};
+use crate::cluster::core::Mandate;
 use crate::internal::run_controller;
 use crate::state::Settings;
 use crate::testing::{Builder, key};
@@ -251,6 +252,7 @@ pub(super) struct Harness {
     fake: Fake,
     settings: Settings,
     pub(super) keeps_foreign: bool,
+    pub(super) node_ips: bool,
     /// What nodes found out about addresses.
     pub(super) found: watch::Sender<ReportedOwners>,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
@@ -272,6 +274,7 @@ impl Harness {
             settings: Settings::default(),
             found: watch::Sender::default(),
             keeps_foreign: false,
+            node_ips: false,
             running: None,
         }
     }
@@ -325,7 +328,10 @@ impl Harness {
             found: self.found.subscribe(),
             ..Reports::default()
         };
-        let keeps_foreign = self.keeps_foreign;
+        let mandate = Mandate {
+            keeps_foreign: self.keeps_foreign,
+            node_ips: self.node_ips,
+        };
         let task = tokio::spawn(async move {
             run_controller(
                 Watch(watch),
@@ -336,7 +342,7 @@ impl Harness {
                 async {
                     let _ = stopped.await;
                 },
-                keeps_foreign,
+                mandate,
             )
             .await;
         });

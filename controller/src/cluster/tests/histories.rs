@@ -162,7 +162,7 @@ proptest! {
     fn once_it_is_quiet_every_service_shows_what_a_full_pass_gives_it(steps in steps(), delay in prop::sample::select(&[0, 60][..])) {
         let mut run = Run {
             server: Server::default(),
-            core: Core::new(Settings::default(), false),
+            core: Core::new(Settings::default(), Default::default()),
             flying: Vec::new(),
             now: Instant::now(),
         };
@@ -190,7 +190,7 @@ proptest! {
         let before = run.server.services.clone();
         let outcomes = run.core.parts().1.outcomes().clone();
         run.server.writes.clear();
-        run.core = Core::new(Settings::default(), false);
+        run.core = Core::new(Settings::default(), Default::default());
         let first = run.server.list();
         let events = run.core.batch(first, run.now);
         run.settle();

@@ -3,8 +3,11 @@
 {{- $_ := set $object.metadata "namespace" $.Release.Namespace }}
 {{- if eq $object.kind "Deployment" }}
 {{- $_ := set $object.spec "replicas" $.Values.controller.replicas }}
-{{- if $.Values.controller.ui }}
 {{- $container := first $object.spec.template.spec.containers }}
+{{- if $.Values.nodeIPs }}
+{{- $_ := set $container "args" (append $container.args "--node-ips") }}
+{{- end }}
+{{- if $.Values.controller.ui }}
 {{- $_ := set $container "args" (append $container.args "--ui-port=7950") }}
 {{- end }}
 {{- $pod := $object.spec.template.spec }}

@@ -1,0 +1,78 @@
+//! Selects the nodes that serve a Service on their own IPs, and the IPs to list in its status. Pure. Follows k3s ServiceLB
+//! (`pkg/cloudprovider/servicelb.go`), so that a takeover keeps the IPs.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ferrolb_api::Family;
+use ferrolb_api::reason::Reason;
+use ferrolb_api::view::{Node, Service, TrafficPolicy};
+
+use crate::outcome::Outcome;
+use crate::state::State;
+
+/// Once any Node has this label, only Nodes with the value `true` are selected.
+pub(super) const ENABLE_LABEL: &str = "svccontroller.k3s.cattle.io/enablelb";
+/// Restricts a Service to the Nodes with the same value. Applies only while a Node has [`ENABLE_LABEL`].
+pub(super) const POOL_LABEL: &str = "svccontroller.k3s.cattle.io/lbpool";
+
+/// Whether the labels select `node` for the Service. `is_opt_in`: any Node has [`ENABLE_LABEL`].
+pub(super) fn is_selected(node: &Node, service: &Service, is_opt_in: bool) -> bool {
+    let label = |name| node.labels.get(name);
+    let is_enabled = label(ENABLE_LABEL) == Some("true")
+        && node_pool(service).is_none_or(|pool| label(POOL_LABEL) == Some(pool));
+    label("kubernetes.io/os").is_none_or(|os| os == "linux") && (is_enabled || !is_opt_in)
+}
+
+/// The Service's value of [`POOL_LABEL`].
+pub(super) fn node_pool(service: &Service) -> Option<&str> {
+    service.labels.get(POOL_LABEL).filter(|v| !v.is_empty())
+}
+
+/// The node IPs for the Service's status, or why there are none.
+pub(super) fn addresses(
+    state: &State,
+    service: &Service,
+    is_opt_in: bool,
+) -> Result<Vec<IpAddr>, Outcome> {
+    let is_up = |node: &&Node| !(node.unready || node.leaving || node.network_unavailable);
+    let mut nodes = Vec::from_iter(state.nodes().filter(is_up));
+    nodes.retain(|node| is_selected(node, service, is_opt_in));
+    if nodes.is_empty() {
+        let text = format!(
+            "no ready node is selected for node IPs: check the nodes, and the labels {ENABLE_LABEL} and {POOL_LABEL}"
+        );
+        return Err(Outcome::new(Reason::NodeNotSelected, "", text));
+    }
+    if service.external_policy == TrafficPolicy::Local {
+        let endpoints = state.slices().of(&service.key).flat_map(|s| &s.endpoints);
+        let ready = endpoints.filter(|endpoint| endpoint.ready);
+        let hosts = BTreeSet::from_iter(ready.filter_map(|endpoint| endpoint.node.as_deref()));
+        nodes.retain(|node| hosts.contains(node.name.as_str()));
+        if nodes.is_empty() {
+            let text = "spec.externalTrafficPolicy is Local, and no node that is selected for node IPs has a ready endpoint: check the pods";
+            return Err(Outcome::new(Reason::NoLocalEndpoint, "", text));
+        }
+    }
+    let usable = |of: fn(&Node) -> &[IpAddr]| {
+        let all = nodes.iter().flat_map(|node| of(node)).copied();
+        Vec::from_iter(all.filter(|ip| service.has_family(Family::of(*ip))))
+    };
+    let mut ips = usable(|node| &node.external_ips);
+    if ips.is_empty() {
+        ips = usable(|node| &node.internal_ips);
+    }
+    if ips.is_empty() {
+        let text = "no selected node has an IP of the Service's family: change the family, or the kubelets' --node-ip";
+        return Err(Outcome::new(
+            Reason::FamilyMismatch,
+            "spec.ipFamilies",
+            text,
+        ));
+    }
+    // ServiceLB sorts the IPs as text, and many clients use only the first.
+    let primary = service.primary_family.unwrap_or(Family::V4);
+    ips.sort_by_cached_key(|ip| (Family::of(*ip) != primary, ip.to_string()));
+    ips.dedup();
+    Ok(ips)
+}

@@ -1,0 +1,80 @@
+//! For a Service on node IPs, gives the proxy this node's IPs instead of the status. Pure.
+//!
+//! The proxy then never binds another node's IP, even if that Node is unknown or deleted. The proxy also serves the InternalIPs, where 1:1
+//! NAT delivers the traffic of an ExternalIP. Connections survive when the node drops out of the status.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ferrolb_api::change::Change;
+use ferrolb_api::object::Object;
+use ferrolb_api::view::service::IngressAddress;
+use ferrolb_api::view::{Node, Service};
+use ferrolb_api::{Family, ObjectKey};
+use ferrolb_controller::internal::{NodeIps, shows_node_ips};
+use ferrolb_controller::state::State;
+
+use super::stray::StrayAddresses;
+
+/// Tracks the Services that the proxy has received with this node's IPs.
+#[derive(Debug, Default)]
+pub(super) struct OwnIps {
+    rewritten: BTreeSet<ObjectKey>,
+    /// The Services that [`NodeIps::decide`] has evaluated since the last delivery.
+    stale: BTreeSet<ObjectKey>,
+}
+
+impl OwnIps {
+    pub(super) fn mark_stale(&mut self, services: BTreeSet<ObjectKey>) {
+        self.stale.extend(services);
+    }
+
+    /// Replaces or adds the upserts of the stale Services in the proxy's `changes`.
+    pub(super) fn rewrite(
+        &mut self,
+        changes: &mut Vec<Change>,
+        me: &str,
+        state: &State,
+        node_ips: &NodeIps,
+        strays: &StrayAddresses,
+    ) {
+        let mut services = BTreeMap::new();
+        for key in std::mem::take(&mut self.stale) {
+            let was_rewritten = self.rewritten.remove(&key);
+            let Some(service) = state.services().get(&key) else {
+                continue;
+            };
+            // During a takeover, ServiceLB's status counts as stray until the controller has adopted it.
+            let is_trusted = was_rewritten || strays.withheld(service).is_none();
+            if node_ips.get(&key).is_some() || is_trusted && shows_node_ips(state, service) {
+                let own = state.node(me).map(|node| own_ips(node, service, node_ips));
+                let mut service = Service::clone(service);
+                service.ingress = own.unwrap_or_default();
+                self.rewritten.insert(key.clone());
+                services.insert(key, Arc::new(service));
+            } else if was_rewritten {
+                services.insert(key, Arc::clone(strays.delivered(service)));
+            }
+        }
+        changes.retain(|change| match change {
+            Change::Upsert(Object::Service(service)) => !services.contains_key(&service.key),
+            _ => true,
+        });
+        changes.extend(
+            services
+                .into_values()
+                .map(Object::Service)
+                .map(Change::Upsert),
+        );
+    }
+}
+
+/// The IPs on which `node` serves the Service.
+fn own_ips(node: &Node, service: &Service, node_ips: &NodeIps) -> Vec<IngressAddress> {
+    let own = BTreeSet::from_iter(node.internal_ips.iter().chain(&node.external_ips).copied());
+    let serves = node_ips.is_served_on(node, service) || service.vips().any(|ip| own.contains(&ip));
+    own.into_iter()
+        .filter(|ip| serves && service.has_family(Family::of(*ip)))
+        .map(|ip| IngressAddress { ip, vip: true })
+        .collect()
+}
