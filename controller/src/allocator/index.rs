@@ -175,11 +175,6 @@ impl Index {
         }
     }
 
-    /// The VIPs of the Services whose sharing key is `key`.
-    pub(super) fn shared_by(&self, key: &str) -> impl Iterator<Item = IpAddr> {
-        self.shared.get(key).into_iter().flatten().copied()
-    }
-
     /// Whether any Service holds `ip`.
     pub(super) fn holds(&self, ip: IpAddr) -> bool {
         self.holders.contains_key(&ip)
@@ -235,8 +230,8 @@ impl Index {
             .find_map(|(holder, theirs)| Some((terms.clash(theirs.as_ref()?)?, holder)))
     }
 
-    /// The lowest address of a family in the pool that is free or that the Service may share; ranges are searched in order. With `spare`,
-    /// skips IPs that other Services request explicitly. `bars` returns the owner, if any, that makes an IP unavailable.
+    /// An IP of a family in the pool that the Service may share, or else the lowest free IP; ranges are searched in order. With `spare`,
+    /// skips free IPs that other Services request explicitly. `bars` returns the owner, if any, that makes an IP unavailable.
     pub(super) fn find(
         &self,
         pool: &IpAddressPool,
@@ -253,7 +248,7 @@ impl Index {
             }
             let asked_for = |by: &BTreeSet<ObjectKey>| by.iter().any(|k| k != key);
             let buggy = pool.avoid_buggy_ips && is_buggy(ip);
-            if buggy || spare && self.wanted.get(&ip).is_some_and(asked_for) {
+            if buggy || spare && !self.holds(ip) && self.wanted.get(&ip).is_some_and(asked_for) {
                 return Err(ip);
             }
             match bars(ip) {
@@ -262,26 +257,20 @@ impl Index {
                 Some(_) => Err(ip),
             }
         };
-        let free = self.vacancies.of(pool, family).find_map(|index| {
-            let r = pool.ranges.get(index)?;
-            let free = self
-                .taken
-                .first_free(r.first, r.last, |ip| usable(ip, r.last));
-            Some((index, free?))
-        });
-        let shared = terms.name().and_then(|k| self.shared.get(k));
-        let mut best = free;
-        for &ip in shared.into_iter().flatten() {
-            if Family::of(ip) == family
-                && let Some(index) = self.vacancies.index(pool, ip)
-                && best.is_none_or(|best| (index, ip) < best)
-                && usable(ip, ip).is_ok()
+        let of_key = terms.name().and_then(|name| self.shared.get(name));
+        let shared = of_key.into_iter().flatten().copied().find(|&ip| {
+            Family::of(ip) == family
+                && self.vacancies.index(pool, ip).is_some()
                 && self.clash(ip, key, terms).is_none()
-            {
-                best = Some((index, ip));
-            }
-        }
-        best.map(|(_, ip)| ip)
+                && usable(ip, ip).is_ok()
+        });
+        shared.or_else(|| {
+            self.vacancies.of(pool, family).find_map(|index| {
+                let r = pool.ranges.get(index)?;
+                self.taken
+                    .first_free(r.first, r.last, |ip| usable(ip, r.last))
+            })
+        })
     }
 }
 

@@ -1,5 +1,5 @@
 //! Finds VIPs for one request, in MetalLB's order: the requested IPs, the requested pool, the pools pinned to the Service, then the
-//! unrestricted pools.
+//! unrestricted pools. Unlike in MetalLB, a VIP with the same sharing key comes before any free IP.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,6 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::crd::{IpAddressPool, range};
 use ferrolb_api::ownership::Owner;
 use ferrolb_api::reason::Reason;
-use ferrolb_api::sharing::Sharing;
 use ferrolb_api::view::Service;
 use ferrolb_api::view::service::Balancer;
 
@@ -319,36 +318,9 @@ impl<'a> Search<'a> {
     }
 
     fn any_of(&self, pools: &[&IpAddressPool]) -> Option<Choice> {
-        if let Some(choice) = self.of_cilium_key(pools) {
-            return Some(choice);
-        }
         [true, false]
             .into_iter()
             .find_map(|spare| self.any_of_sparing(pools, spare))
-    }
-
-    /// The VIPs of other Services with the same Cilium sharing key. That key requests sharing even if a lower address is free, whereas
-    /// MetalLB's only allows sharing.
-    fn of_cilium_key(&self, pools: &[&IpAddressPool]) -> Option<Choice> {
-        let sharing = Sharing::parse(self.terms.key.as_deref());
-        if sharing.admitted.is_empty() || !self.old.is_empty() {
-            return None;
-        }
-        let families = match self.request.families {
-            Families::One(family) => vec![family],
-            Families::Prefer(first) if first == V6 => vec![V6, V4],
-            Families::Prefer(_) | Families::Both => vec![V4, V6],
-        };
-        pools.iter().map(|pool| pool.key.name()).find_map(|pool| {
-            let shared = |family: &Family| {
-                let mut all = self.context.index().shared_by(sharing.key);
-                all.find(|ip| {
-                    Family::of(*ip) == *family && self.choose_requested(&[*ip], Some(pool)).is_ok()
-                })
-            };
-            let addresses: Option<Vec<IpAddr>> = families.iter().map(shared).collect();
-            Some((addresses?, pool.to_owned()))
-        })
     }
 
     fn any_of_sparing(&self, pools: &[&IpAddressPool], spare: bool) -> Option<Choice> {
@@ -360,13 +332,18 @@ impl<'a> Search<'a> {
             Families::Prefer(_) => &[&[V6, V4], &[V6], &[V4]],
         };
         choices.iter().find_map(|families| {
-            pools.iter().find_map(|pool| {
+            let mut offers = pools.iter().filter_map(|pool| {
                 let found: Option<Vec<IpAddr>> = families
                     .iter()
                     .map(|f| self.one_of(pool, *f, spare))
                     .collect();
                 found.map(|ips| (ips, pool.key.name().to_owned()))
-            })
+            });
+            let is_free = |ip: &&IpAddr| !self.context.index().holds(**ip);
+            match self.terms.key {
+                Some(_) => offers.min_by_key(|(ips, _)| ips.iter().filter(is_free).count()),
+                None => offers.next(),
+            }
         })
     }
 
@@ -386,7 +363,7 @@ impl<'a> Search<'a> {
             // An IP in another Service's `externalIPs` is assigned last but not excluded, so that no tenant can exhaust a pool by listing
             // its IPs.
             let bars = |ip| {
-                if spare {
+                if spare && !self.context.index().holds(ip) {
                     self.bars(ip)
                 } else {
                     self.context.refuses(ip, &self.service.key)

@@ -10,6 +10,7 @@ mod pools;
 mod properties;
 mod requests;
 mod reservations;
+mod sharing;
 
 use std::collections::BTreeSet;
 
