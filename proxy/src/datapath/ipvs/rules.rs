@@ -4,8 +4,8 @@
 //! know where a packet goes uses the same maps: `svc4`/`svc6` give a key's class (a chain), `masq4`/`masq6` its masquerade class,
 //! unless it has that of ClusterIPs.
 
-use crate::datapath::rules::{SELECTORS, common, interfaces, sets};
-use crate::linux::nft::rule::Table;
+use crate::datapath::rules::{SELECTORS, common, interfaces, set, sets};
+use crate::linux::nft::rule::{SetDef, Table};
 use crate::losses::attempts;
 
 pub(crate) mod affinity;
@@ -25,6 +25,14 @@ pub fn table() -> Table {
             .iter()
             .flat_map(sets)
             .chain(SELECTORS.iter().flat_map(attempts::sets))
+            .chain(SELECTORS.iter().map(|w| {
+                SetDef::plain(
+                    set::cached(w.family),
+                    w.addr,
+                    None,
+                    "ClusterIPs of a DNS cache",
+                )
+            }))
             .chain(interfaces())
             .chain(affinity::sets())
             .collect(),

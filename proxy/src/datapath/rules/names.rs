@@ -38,6 +38,8 @@ pub mod set {
     names! {
         /// All Service IPs: ClusterIPs, external and load-balancer addresses.
         pub vip = "vip4", "vip6";
+        /// With IPVS, the ClusterIPs on which a node-local DNS cache listens.
+        pub(crate) cached = "cached4", "cached6";
         /// The TCP and UDP NodePorts, whose connections are counted.
         pub nodeport = "nodeport4", "nodeport6";
         /// Ranges of the ClusterIPs.

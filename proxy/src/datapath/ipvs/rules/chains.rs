@@ -158,9 +158,13 @@ fn leftover() -> Chain {
     let refusals = by_family(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
         let cidr = InSet(w.daddr, set::svccidr(w.family), true);
+        let not_cached = InSet(w.daddr, set::cached(w.family), false);
         vec![
-            rule("Service IP that IPVS did not take", &[vip, go(VIP_OTHER)]),
-            rule("unallocated ClusterIP", &[cidr, go(REFUSE)]),
+            rule(
+                "Service IP that IPVS did not take",
+                &[vip, not_cached, go(VIP_OTHER)],
+            ),
+            rule("unallocated ClusterIP", &[cidr, not_cached, go(REFUSE)]),
         ]
     });
     let rules = [affinity::after_ipvs().into(), vec![own], refusals];
