@@ -99,6 +99,11 @@ impl Listeners {
         }
     }
 
+    /// Whether a socket is bound to this very address, and not to a wildcard.
+    pub(crate) fn has_exactly(&self, addr: SocketAddr, protocol: Protocol) -> bool {
+        self.sockets.contains(&(protocol, addr.port(), addr.ip()))
+    }
+
     /// Whether a socket accepts traffic to an address and port.
     pub fn has(&self, addr: SocketAddr, protocol: Protocol) -> bool {
         let all = match addr.ip() {

@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use ferrolb_api::Family;
 use ferrolb_api::ownership::neighbour::LinkAddress;
 use ferrolb_api::proxy_config::InterfaceName;
+use ferrolb_api::view::Protocol;
 use ferrolb_host::{Addresses, Gateways, HostSnapshot, Reader, neighbour};
 
 use crate::linux::KernelError;
 use crate::linux::links::LINK;
 use crate::linux::netlink::refused;
-use crate::surroundings::{Bridge, Link, Recent, Surroundings, is_link_local};
+use crate::surroundings::{Bridge, Link, Listeners, Recent, Surroundings, is_link_local};
 
 mod allowance;
 mod sockets;
@@ -99,6 +100,11 @@ impl SurroundingsReader {
             }
         };
         Ok(surroundings)
+    }
+
+    /// The unconnected UDP sockets that are open now. [`Self::read`] logs why sockets cannot be read.
+    pub(crate) async fn udp_listeners(&mut self) -> Option<Listeners> {
+        self.sockets.list(&[Protocol::Udp]).await.ok()
     }
 
     /// The lowest MTU of the interfaces that have these addresses.

@@ -17,6 +17,7 @@ mod cold_start;
 mod compat;
 mod detect_local;
 mod direct;
+mod dns_cache;
 mod early;
 mod exec;
 mod external;

@@ -25,6 +25,7 @@ use crate::reconciler::{Reading, Reconciler, Resync};
 pub mod apply;
 pub mod desired;
 pub mod diff;
+mod dns_caches;
 pub(super) mod excluded_cidrs;
 pub mod lower;
 mod readiness;
@@ -34,6 +35,7 @@ mod schedulers;
 
 use apply::{Applied, apply, share};
 use diff::{diff, elements_last, full, unwanted_servers};
+use dns_caches::DnsCaches;
 use lower::leaving::Clock;
 use lower::{Lowered, Touched};
 use readiness::Readiness;
@@ -53,6 +55,7 @@ pub struct Ipvs<K> {
     refused: Touched,
     readiness: Readiness,
     flows: FlowCleaner,
+    dns_caches: DnsCaches,
     sampler: Sampler,
     inspector: Inspector,
     marks: Range<u32>,
@@ -72,6 +75,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
             replaces_kube_proxy: false,
             refused: Touched::default(),
             readiness: Readiness::default(),
+            dns_caches: DnsCaches::default(),
             sampler: Sampler::default(),
             inspector: Inspector::new(Kind::Ipvs, config.meter.clone()),
             marks: config.marks.clone(),
@@ -98,6 +102,26 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         self.lowered
             .end_dead_drains(planner.state().failed_endpoints(), clock.now);
         touched
+    }
+
+    /// Adds the Services whose node-local DNS cache has started or stopped to `update`.
+    async fn follow_dns_caches(&mut self, update: &mut Update, planner: &Planner) {
+        let cached = self
+            .dns_caches
+            .update(planner, self.reconciler.kernel())
+            .await;
+        for address in cached ^ self.lowered.cached() {
+            if cached.contains(&address) {
+                tracing::info!(%address, "a node-local DNS cache serves port 53 of this ClusterIP");
+            } else {
+                tracing::info!(%address, "no node-local DNS cache serves this ClusterIP any more");
+            }
+            if let Some(key) = dns_caches::service_at(planner, address) {
+                update.services.insert(key.clone(), planner.plan(key));
+            }
+            self.flows.check_all();
+        }
+        self.lowered.set_cached(cached.clone());
     }
 
     /// Records which schedulers are missing from the kernel, and lowers the affected Services again.
@@ -199,7 +223,8 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
         self.lowered.adopt(held);
     }
 
-    async fn sync_changes(&mut self, update: Update, planner: &Planner) -> Pass {
+    async fn sync_changes(&mut self, mut update: Update, planner: &Planner) -> Pass {
+        self.follow_dns_caches(&mut update, planner).await;
         if self.is_starting && self.reconciler.needs_resync() {
             // A busy kernel may not answer. Programming then continues from the cached state, and the next audit corrects any drift.
             let _ = self.reconciler.read().await;
@@ -217,7 +242,8 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
         self.end_pass(ops.len(), applied, planner).await
     }
 
-    async fn sync_all(&mut self, update: Update, planner: &Planner) -> Pass {
+    async fn sync_all(&mut self, mut update: Update, planner: &Planner) -> Pass {
+        self.follow_dns_caches(&mut update, planner).await;
         self.is_starting = false;
         self.lowered.adopted();
         self.readiness.set_prepared(self.reconciler.is_prepared());
@@ -257,6 +283,7 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
     }
 
     async fn find_damage(&mut self) -> Result<Option<Damage>, Error> {
+        self.dns_caches.poll(self.reconciler.kernel()).await;
         self.sampler
             .check(&mut self.reconciler, &self.lowered)
             .await
@@ -289,7 +316,11 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let all = [self.lowered.next_leaver(), self.flows.next_deadline()];
+        let all = [
+            self.lowered.next_leaver(),
+            self.flows.next_deadline(),
+            self.dns_caches.changed_at(),
+        ];
         all.into_iter().flatten().min()
     }
 

@@ -9,7 +9,7 @@ use crate::kube_proxy::leftovers::Leftovers;
 use crate::linux::ipvs::VirtualServerId;
 use crate::linux::{KernelError, StrictChain, Traffic};
 use crate::plan::FrontKey;
-use crate::surroundings::Surroundings;
+use crate::surroundings::{Listeners, Surroundings};
 
 /// Counts of new connections to Services in one IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -58,6 +58,12 @@ pub trait Inspect: Send {
         &mut self,
         ask: &[IpAddr],
     ) -> impl Future<Output = Result<Surroundings, KernelError>> + Send;
+
+    /// Reads the unconnected UDP sockets. `None` if the kernel does not report them. Internal.
+    #[doc(hidden)]
+    fn udp_listeners(&mut self) -> impl Future<Output = Option<Listeners>> + Send {
+        async { None }
+    }
 
     /// Reads the rules' counts of new connections for each recently used virtual server.
     fn attempts(

@@ -37,8 +37,8 @@ use crate::linux::sysctl::of_conntrack;
 use crate::linux::{CorrectedSetting, KernelError, Op, StrictChain, Traffic};
 use crate::losses::attempts;
 use crate::plan::FrontKey;
-use crate::surroundings::Surroundings;
 use crate::surroundings::reader::SurroundingsReader;
+use crate::surroundings::{Listeners, Surroundings};
 
 /// The kernel of one network namespace.
 #[derive(Debug)]
@@ -319,6 +319,10 @@ impl NatKernel for LinuxKernel {
 impl Inspect for LinuxKernel {
     async fn read_surroundings(&mut self, ask: &[IpAddr]) -> Result<Surroundings, KernelError> {
         self.surroundings.read(ask).await
+    }
+
+    async fn udp_listeners(&mut self) -> Option<Listeners> {
+        self.surroundings.udp_listeners().await
     }
 
     async fn attempts(&mut self) -> Result<BTreeMap<FrontKey, Attempts>, KernelError> {

@@ -4,10 +4,10 @@ use std::io;
 use std::net::IpAddr;
 
 use ferrolb_api::Family;
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
+use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::errno::Errno;
@@ -106,6 +106,19 @@ pub(super) fn set_route(
         .extend(mtu.map(|mtu| RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)])));
     Request::new(
         NLM_F_CREATE | NLM_F_REPLACE,
+        RouteNetlinkMessage::NewRoute(message),
+    )
+}
+
+/// Adds the route that the kernel itself creates for an IPv4 address, behind any other route to that address.
+pub(super) fn add_kernels_route(addr: IpAddr, index: u32) -> Message {
+    let mut message = local_route(addr, index);
+    message.header.scope = RouteScope::Host;
+    message.header.protocol = RouteProtocol::Kernel;
+    let source = RouteAttribute::PrefSource(RouteAddress::from(addr));
+    message.attributes.push(source);
+    Request::new(
+        NLM_F_CREATE | NLM_F_APPEND,
         RouteNetlinkMessage::NewRoute(message),
     )
 }

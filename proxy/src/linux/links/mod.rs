@@ -391,6 +391,15 @@ impl<S: Socket> Links<S> {
             .union(&misrouted)
             .copied()
             .partition(|addr| kept.iter().any(|net| net.contains(addr)));
+        // The route of a Service IP may have replaced that of another interface with the same IP, such as `nodelocaldns`.
+        for (addr, index) in read::other_addresses(&mut self.channel, dummy.index).await? {
+            if ours.contains(&addr) {
+                // The kernel refuses the route if it still exists.
+                _ = self
+                    .channel
+                    .command(message::add_kernels_route(addr, index));
+            }
+        }
         if !theirs.is_empty() {
             let ours: Vec<Op> = ours.into_iter().map(Op::DelAddress).collect();
             let mut errors = self.apply(&ours).await.into_iter();

@@ -82,6 +82,22 @@ pub(super) async fn addresses<S: Socket>(
     }
 }
 
+/// The IPv4 addresses of all interfaces except `index`, each with its interface.
+pub(super) async fn other_addresses<S: Socket>(
+    channel: &mut Channel<S>,
+    index: u32,
+) -> Result<Vec<(IpAddr, u32)>, KernelError> {
+    let mut message = AddressMessage::default();
+    message.header.family = af(Family::V4);
+    let request = RouteNetlinkMessage::GetAddress(message);
+    let found = channel.dump(request, Vec::new, |out, _, payload| {
+        let other = interface_address(payload)?.filter(|found| found.index != index);
+        out.extend(other.map(|found| (found.ip, found.index)));
+        Ok(())
+    });
+    found.await
+}
+
 /// The local host routes through interface `index`, by destination. Among routes to the same IP, one whose source is in `sources` wins.
 /// `protocol` filters by route protocol.
 pub(super) async fn routes<S: Socket>(

@@ -23,12 +23,18 @@ pub(super) struct Sockets(Option<Channel<NetlinkSocket>>);
 impl Sockets {
     /// Lists the listening TCP and SCTP sockets, and the unconnected UDP sockets.
     pub(super) async fn read(&mut self) -> Result<Listeners, KernelError> {
+        self.list(&[Protocol::Tcp, Protocol::Udp, Protocol::Sctp])
+            .await
+    }
+
+    /// Lists the listening sockets of some protocols.
+    pub(super) async fn list(&mut self, protocols: &[Protocol]) -> Result<Listeners, KernelError> {
         let channel = match &mut self.0 {
             Some(channel) => channel,
             none => none.insert(Channel::open(NETLINK_SOCK_DIAG, "sock_diag", false)?),
         };
         let mut listeners = Listeners::new(sources());
-        for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
+        for &protocol in protocols {
             let states = match protocol {
                 Protocol::Udp => UNCONNECTED,
                 _ => LISTENING,

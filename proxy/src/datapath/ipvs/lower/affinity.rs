@@ -122,9 +122,12 @@ impl AffinityBuilder<'_> {
     }
 
     fn port(&mut self, port: &PortPlan, servers: &[&Wanted], seconds: u32) -> Option<()> {
+        // A frontend that is left to a node-local DNS cache has no virtual server.
+        let ids = BTreeSet::from_iter(servers.iter().map(|wanted| wanted.server.id));
         let fronts = || {
             port.served()
                 .map(|(front, _)| (front.addr, front.port, port.protocol))
+                .filter(|front| ids.contains(&ipvs::address_id(*front)))
         };
         let keys: Vec<ElementKey> = fronts().map(|front| server_key(front).into()).collect();
         let number = self.give(port, Part::Port, &keys)?;

@@ -142,6 +142,7 @@ pub struct Lowered {
     /// The configured default scheduler.
     configured: Scheduler,
     leaving: Leaving,
+    cached: BTreeSet<IpAddr>,
 }
 
 impl Lowered {
@@ -161,6 +162,7 @@ impl Lowered {
             lacking: BTreeSet::new(),
             configured: Scheduler::ROUND_ROBIN,
             leaving: Leaving::default(),
+            cached: BTreeSet::new(),
         }
     }
 
@@ -179,6 +181,16 @@ impl Lowered {
             |s: &LoweredService| all || s.wanted().is_some_and(|s| changed.contains(s.name));
         let services = self.services.iter().filter(|(_, s)| concerned(s));
         services.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The ClusterIPs whose port 53 is left to a node-local DNS cache.
+    pub(super) fn cached(&self) -> &BTreeSet<IpAddr> {
+        &self.cached
+    }
+
+    /// Replaces the ClusterIPs of node-local DNS caches. The caller must lower their Services again.
+    pub(super) fn set_cached(&mut self, cached: BTreeSet<IpAddr>) {
+        self.cached = cached;
     }
 
     /// The scheduler of Services that name none: the configured one, or round robin if the kernel lacks that.
@@ -297,7 +309,8 @@ impl Lowered {
             let output = match plan {
                 Some(plan) => {
                     let marks = &mut self.marks;
-                    let mut output = service::lower(key, plan, schedulers, marks, held);
+                    let mut output =
+                        service::lower(key, plan, schedulers, &self.cached, marks, held);
                     self.leaving.keep(key, plan, &mut output, held, clock);
                     output.add_affinity(key, plan, &mut self.sticky, held);
                     Some(output)

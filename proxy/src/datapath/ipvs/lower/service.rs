@@ -23,7 +23,7 @@ use crate::datapath::kernel::Observed;
 use crate::datapath::rules::set;
 use crate::linux::ipvs::{Reals, VirtualServer, VirtualServerId};
 use crate::linux::nft::rule::{Element, ElementKey, Family, Value};
-use crate::plan::{FrontKey, PortPlan, Served, ServicePlan, Targets};
+use crate::plan::{DNS, FrontKey, PortPlan, Served, ServicePlan, Targets};
 pub use crate::snapshot::scheduler_field;
 
 #[doc(hidden)]
@@ -228,6 +228,7 @@ pub(super) fn lower(
     key: &ObjectKey,
     plan: &ServicePlan,
     schedulers: Schedulers<'_>,
+    cached: &BTreeSet<IpAddr>,
     marks: &mut Marks,
     held: &Observed,
 ) -> LoweredService {
@@ -242,6 +243,7 @@ pub(super) fn lower(
             None => wanted.unwrap_or(usual),
         },
         held,
+        cached,
         addresses: Vec::new(),
         servers: Servers::new(),
         elements: Vec::new(),
@@ -287,6 +289,8 @@ struct ServiceBuilder<'a> {
     plan: &'a ServicePlan,
     scheduler: Scheduler,
     held: &'a Observed,
+    /// The ClusterIPs whose port 53 is left to a node-local DNS cache.
+    cached: &'a BTreeSet<IpAddr>,
     addresses: Vec<IpAddr>,
     servers: Servers,
     elements: Vec<Item>,
@@ -352,6 +356,12 @@ impl ServiceBuilder<'_> {
             .served()
             .filter(|(front, _)| Family::of(front.addr) == family);
         for (front, served) in of_family {
+            if front.port == DNS.0 && self.cached.contains(&front.addr) {
+                // The IP stays on `kube-ipvs0`, so that no query leaves the node when the cache removes its interface.
+                self.addresses.extend(served.bind.then_some(front.addr));
+                self.elements.push(nft::cached(front.addr));
+                continue;
+            }
             let key = (front.addr, front.port, protocol);
             self.front(key, served, family);
             if let Some(mark) = mark.filter(|_| served.inside_reaches_all) {
