@@ -352,12 +352,15 @@ bench-packets: $(if $(chosen-program),,binary) ## Count the instructions per pac
 
 has-ipvs := $(wildcard /proc/net/ip_vs)
 needs-vm := $(if $(has-ipvs),,$(filter ipvs,$(PROXY)))
-bench-busy bench-moves bench-connections: export FERROLB_PROXY := $(or $(PROXY),$(if $(has-ipvs),ipvs,nftables))
+bench-busy bench-dns bench-moves bench-connections: export FERROLB_PROXY := $(or $(PROXY),$(if $(has-ipvs),ipvs,nftables))
 
 bench-busy: plane $(if $(needs-vm),vm) binary ## Compare with kube-proxy on a node with many connections; PROXY=ipvs FERROLB_CONNECTIONS=20000 FERROLB_ONLY=nat,direct
 	@hack/kube-proxy
 	@export KUBEBUILDER_ASSETS=$(abspath target/lab/peer); \
 	  $(outside) busy $(if $(needs-vm),--no-run --message-format=json-render-diagnostics | $(lab) tests --timeout 7200) | $(call record,busy)
+
+bench-dns: lab $(if $(needs-vm),vm) binary ## Count the queries that a CoreDNS rollout loses; PROXY=ipvs FERROLB_RATE=3000 FERROLB_ROUNDS=3
+	@$(outside) dns $(if $(needs-vm),--no-run --message-format=json-render-diagnostics | $(lab) tests --no-plane) | $(call record,dns)
 
 bench-moves: plane $(if $(needs-vm),vm) binary ## Count the connections broken by VIP moves, pauses, rollouts and reloads; PROXY=ipvs FERROLB_ROWS=moves,pauses
 	@hack/metallb

@@ -31,7 +31,8 @@ pub fn over_tcp(server: SocketAddr, name: &str, ask: Ask) -> io::Result<Vec<Ipv4
     addresses(&message)
 }
 
-fn question(name: &str) -> Vec<u8> {
+/// The query for the A records of `name`.
+pub fn question(name: &str) -> Vec<u8> {
     let mut message = Vec::new();
     // Header: id, recursion desired, one question.
     for word in [ID, 0x0100, 1, 0, 0, 0] {

@@ -5,13 +5,16 @@
 //!
 //! A Suspect endpoint keeps its UDP flows, except DNS. An unanswered flow stays too, because it may be a one-way stream.
 //!
+//! DNS flows also leave a terminating endpoint, because clients reuse their source ports. Deleting an entry would lose the answer to a
+//! pending query, so these flows first get [`DNS_DRAIN`] to expire while they are idle.
+//!
 //! An unanswered TCP connection attempt has nothing to drain, so it stays only while its endpoint takes new connections. Otherwise a client
 //! that repeats its SYN, or that always uses one port, would wait for a dead pod for two minutes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ferrolb_api::internal::PeerState;
 use ferrolb_api::view::Protocol;
@@ -20,7 +23,7 @@ use ferrolb_api::{Family, ObjectKey};
 use super::kernel::Kernel;
 use crate::config::Kind;
 use crate::linux::conntrack::{Worker, lock};
-use crate::plan::{FrontKey, Planned, ServicePlan};
+use crate::plan::{DNS, FrontKey, Planned, ServicePlan};
 use crate::state::FailedEndpoints;
 
 mod search;
@@ -29,12 +32,19 @@ mod stale;
 pub(super) use stale::Ending;
 use stale::{Allowed, StaleEntries};
 
+/// How long DNS flows may stay with a terminating endpoint. CoreDNS usually answers for 5 s more (`lameduck`).
+pub(super) const DNS_DRAIN: Duration = Duration::from_secs(3);
+
 fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// The UDP and SCTP virtual servers of a plan, each with the flows that may stay.
-fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
+/// The UDP and SCTP virtual servers of a plan, each with the flows that may stay. Drain deadlines carry over from `old`.
+fn allowed(
+    plan: &ServicePlan,
+    old: &[(FrontKey, Allowed)],
+    now: Instant,
+) -> Vec<(FrontKey, Allowed)> {
     let mut all = Vec::new();
     for port in plan
         .ports
@@ -44,17 +54,39 @@ fn allowed(plan: &ServicePlan) -> Vec<(FrontKey, Allowed)> {
         for targets in &port.targets {
             let backends = plan.backends.get(targets.set).into_iter().flatten();
             let serving = backends.filter(|backend| backend.keeps_flows_of(port));
-            let endpoints = Arc::new(serving.map(|b| targets.numbers.resolve(b.addr)).collect());
+            let endpoints = Arc::new(
+                serving
+                    .clone()
+                    .map(|b| targets.numbers.resolve(b.addr))
+                    .collect(),
+            );
             let fronts = port
                 .served()
                 .filter(|(front, _)| Family::of(front.addr) == targets.family);
-            all.extend(fronts.map(|(front, served)| {
-                let (endpoints, sources) = (Arc::clone(&endpoints), served.sources.clone());
-                (
-                    (front.addr, front.port, port.protocol),
-                    Allowed { endpoints, sources },
-                )
-            }));
+            let is_dns = (port.port, port.protocol) == DNS;
+            let terminating = Vec::from_iter(serving.filter(|b| is_dns && b.terminating));
+            for (front, served) in fronts {
+                let key = (front.addr, front.port, port.protocol);
+                let mut allowed = Allowed {
+                    endpoints: Arc::clone(&endpoints),
+                    sources: served.sources.clone(),
+                    draining: BTreeMap::new(),
+                };
+                for backend in &terminating {
+                    // A terminating endpoint still gets new flows if no other endpoint is ready.
+                    let inside = backend.cluster.weight.filter(|_| served.inside_reaches_all);
+                    if backend.role(front.policy).weight.max(inside) <= Some(0) {
+                        let addr = targets.numbers.resolve(backend.addr);
+                        let before = old.iter().find(|(front, _)| *front == key);
+                        let deadline = before.and_then(|(_, old)| old.draining.get(&addr).copied());
+                        Arc::make_mut(&mut allowed.endpoints).remove(&addr);
+                        allowed
+                            .draining
+                            .insert(addr, deadline.unwrap_or(now + DNS_DRAIN));
+                    }
+                }
+                all.push((key, allowed));
+            }
         }
     }
     all
@@ -103,8 +135,10 @@ impl FlowCleaner {
     pub(super) fn planned(&mut self, services: &Planned) {
         let mut changed = Vec::new();
         for (key, plan) in services {
-            let new = plan.as_ref().map(|plan| allowed(plan)).unwrap_or_default();
             let old = self.services.remove(key).unwrap_or_default();
+            let new = plan
+                .as_ref()
+                .map_or(Vec::new(), |plan| allowed(plan, &old, now()));
             if old != new {
                 old.into_iter().for_each(|(front, _)| self.removed(front));
                 changed.extend(new.iter().cloned());

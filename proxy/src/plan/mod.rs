@@ -37,7 +37,7 @@ pub use refusal::Cause;
 /// A frontend: the IP, port and protocol that clients connect to.
 pub type FrontKey = (IpAddr, u16, Protocol);
 
-/// DNS flows carry no session, so they are moved off an endpoint as soon as its node is Suspect.
+/// DNS flows carry no session, so they are moved off an endpoint that is terminating, or whose node is Suspect.
 pub(crate) const DNS: (u16, Protocol) = (53, Protocol::Udp);
 
 /// The address type of a frontend. If several Services claim the same frontend, the type listed first wins.

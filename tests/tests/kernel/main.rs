@@ -18,6 +18,7 @@ mod compat;
 mod detect_local;
 mod direct;
 mod dns_cache;
+mod dns_rollout;
 mod early;
 mod exec;
 mod external;

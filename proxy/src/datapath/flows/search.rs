@@ -16,6 +16,9 @@ pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Udp, Protocol::Sctp, Prot
 /// The pause between conntrack searches for unanswered SYNs, so that the many syncs after a node failure share a few searches.
 const URGENT_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a draining DNS flow must be idle before its conntrack entry expires. Netlink accepts no shorter timeout.
+const DNS_IDLE_SECONDS: u32 = 1;
+
 pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut requests: Requests) {
     loop {
         let next = lock(stale).next_search(Instant::now());
@@ -28,10 +31,16 @@ pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut reque
             let Some(search) = lock(stale).begin(protocol, Instant::now()) else {
                 continue;
             };
+            let mut draining = Vec::new();
             let ended = flows.end(Filter::To(protocol, &search.servers), |entry| {
-                lock(stale).contains(protocol, &entry.flow)
+                let stale = lock(stale);
+                if entry.expires > DNS_IDLE_SECONDS && stale.is_draining(protocol, &entry.flow) {
+                    draining.push(entry.identity());
+                }
+                stale.contains(protocol, &entry.flow)
             });
             let has_worked = ended.await;
+            flows.expire_if_idle(&draining, DNS_IDLE_SECONDS).await;
             let entries = of_conntrack("count").unwrap_or(0);
             lock(stale).finish(search, has_worked, entries, Instant::now());
         }

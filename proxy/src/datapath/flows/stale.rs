@@ -18,6 +18,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum pause after a TCP search, per conntrack entry. The kernel walks all entries, and while none matches the filter, that CPU
 /// handles no packets (`ctnetlink_dump_table`).
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(50);
+/// The pause between conntrack searches while DNS flows drain.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Which flows of UDP or SCTP to a virtual server may stay. By default, none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,13 +27,16 @@ pub(super) struct Allowed {
     pub(super) endpoints: Arc<BTreeSet<SocketAddr>>,
     /// The source ranges of the Service. `None` allows all clients.
     pub(super) sources: Option<Arc<[IpNet]>>,
+    /// The terminating DNS endpoints, which are not in `endpoints`, each with the time until which its busy flows may stay.
+    pub(super) draining: BTreeMap<SocketAddr, Instant>,
 }
 
 impl Allowed {
     fn has(&self, flow: &Flow) -> bool {
         let has_client =
             |ranges: &Arc<[IpNet]>| ranges.iter().any(|range| range.contains(&flow.client.ip()));
-        self.endpoints.contains(&flow.endpoint) && self.sources.as_ref().is_none_or(has_client)
+        (self.endpoints.contains(&flow.endpoint) || self.draining.contains_key(&flow.endpoint))
+            && self.sources.as_ref().is_none_or(has_client)
     }
 }
 
@@ -59,6 +64,8 @@ pub(super) struct StaleEntries {
     allowed: BTreeMap<FrontKey, Allowed>,
     endings: BTreeSet<(FrontKey, SocketAddr, Ending)>,
     not_before: BTreeMap<Protocol, Instant>,
+    /// When the virtual servers with draining DNS flows are searched again.
+    next_drain: Option<Instant>,
 }
 
 impl StaleEntries {
@@ -69,6 +76,7 @@ impl StaleEntries {
             allowed: BTreeMap::new(),
             endings: BTreeSet::new(),
             not_before: BTreeMap::new(),
+            next_drain: None,
         }
     }
 
@@ -114,16 +122,41 @@ impl StaleEntries {
             .is_some_and(|allowed| !(is_translated && allowed.has(flow)))
     }
 
+    /// Whether a flow leads to a terminating DNS endpoint, and should end as soon as it is idle.
+    pub(super) fn is_draining(&self, protocol: Protocol, flow: &Flow) -> bool {
+        let allowed = self
+            .allowed
+            .get(&(flow.server.ip(), flow.server.port(), protocol));
+        allowed.is_some_and(|allowed| allowed.draining.contains_key(&flow.endpoint))
+    }
+
+    /// Schedules a search for the draining DNS flows, and makes those that have reached their deadline stale.
+    fn continue_drains(&mut self, now: Instant) {
+        for (&(addr, port, protocol), allowed) in &mut self.allowed {
+            if !allowed.draining.is_empty() {
+                allowed.draining.retain(|_, deadline| *deadline > now);
+                self.due
+                    .entry(protocol)
+                    .or_default()
+                    .insert((addr, port).into());
+            }
+        }
+    }
+
     /// When the next conntrack search may begin, or `None` if none is scheduled.
     pub(super) fn next_search(&self, now: Instant) -> Option<Instant> {
         self.due
             .keys()
             .map(|protocol| *self.not_before.get(protocol).unwrap_or(&now))
+            .chain(self.next_drain)
             .min()
     }
 
     /// Begins the conntrack search for a protocol, if one is due.
     pub(super) fn begin(&mut self, protocol: Protocol, now: Instant) -> Option<Search> {
+        if self.next_drain.take_if(|at| *at <= now).is_some() {
+            self.continue_drains(now);
+        }
         if self.not_before.get(&protocol).is_some_and(|at| *at > now) {
             return None;
         }
@@ -155,8 +188,19 @@ impl StaleEntries {
                 .get(&protocol)
                 .is_some_and(|due| due.contains(&(addr, port).into()))
         };
-        self.allowed.retain(|front, _| is_due(front));
+        self.allowed
+            .retain(|front, allowed| is_due(front) || !allowed.draining.is_empty());
         self.endings.retain(|(front, ..)| is_due(front));
+        let deadlines = self
+            .allowed
+            .values()
+            .flat_map(|allowed| allowed.draining.values());
+        let next_round = self.next_drain.unwrap_or(now + DRAIN_INTERVAL);
+        // A slow search must not delay the one at the deadline.
+        let fits = |deadline| next_round + (now - search.began) < deadline;
+        self.next_drain = deadlines
+            .min()
+            .map(|&at| if fits(at) { next_round } else { at });
     }
 }
 
@@ -165,6 +209,31 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::linux::conntrack::{Entry, Phase};
+
+    #[test]
+    fn a_dns_flow_drains_until_its_deadline_and_then_the_searches_end() {
+        let front = ([10, 96, 0, 10].into(), 53, Protocol::Udp);
+        let flow = Entry::example(front, ([192, 0, 2, 9], 1).into(), Phase::Open).flow;
+        let (mut stale, start) = (StaleEntries::new(Kind::Nftables), Instant::now());
+        let draining = [(flow.endpoint, start + Duration::from_secs(1))].into();
+        stale.allow(
+            front,
+            &Allowed {
+                draining,
+                ..Allowed::default()
+            },
+        );
+        stale.check(front);
+        for (millis, is_over) in [(0, false), (400, false), (800, false), (1000, true)] {
+            let now = stale.next_search(start).unwrap();
+            assert_eq!(now - start, Duration::from_millis(millis));
+            let search = stale.begin(Protocol::Udp, now).unwrap();
+            assert_eq!(stale.contains(Protocol::Udp, &flow), is_over);
+            assert_eq!(stale.is_draining(Protocol::Udp, &flow), !is_over);
+            stale.finish(search, true, 0, now);
+        }
+        assert!(stale.next_search(start).is_none() && stale.allowed.is_empty());
+    }
 
     #[test]
     fn an_endpoint_that_comes_during_a_search_keeps_its_flows_and_one_that_goes_gets_another_search()

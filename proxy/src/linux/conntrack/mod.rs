@@ -172,6 +172,16 @@ impl Flows {
         Ok(())
     }
 
+    /// Makes conntrack entries expire in `seconds`, unless a packet restores their usual timeout first. Errors are ignored.
+    pub(crate) async fn expire_if_idle(&mut self, entries: &[Identity], seconds: u32) {
+        for some in entries.chunks(MAX_PENDING_REQUESTS) {
+            let requests = some
+                .iter()
+                .map(|entry| request::set_timeout(entry, seconds));
+            self.channel.pipeline(&Vec::from_iter(requests)).await;
+        }
+    }
+
     /// Deletes the conntrack entries that match `filter` and `is_stale`. Returns true if the dump and all deletions succeeded.
     pub(crate) async fn end(
         &mut self,

@@ -10,11 +10,12 @@ use netlink_packet_netfilter::conntrack::{IPTuple, ProtoTuple, Tuple as Part};
 use netlink_packet_netfilter::{NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
 use super::entry::{
-    DST_NAT, Destination, Entry, ID, Identity, SEEN_REPLY, STATUS, TUPLE_ORIG, Tuple, ZONE,
+    DST_NAT, Destination, Entry, ID, Identity, SEEN_REPLY, STATUS, TIMEOUT, TUPLE_ORIG, Tuple, ZONE,
 };
 use crate::linux::netlink::{Request, be32, nested, netfilter_message};
 
 /// `IPCTNL_MSG_CT_*`.
+const NEW: u8 = 0;
 const GET: u8 = 1;
 const DELETE: u8 = 2;
 /// `CTA_*`.
@@ -123,6 +124,11 @@ pub(super) fn get((addr, port, protocol): Destination, from: SocketAddr) -> Netf
 
 pub(super) fn delete(entry: &Identity) -> Request<NetfilterMessage> {
     Request::new(0, about(entry, DELETE, vec![be32(ID, entry.id)]))
+}
+
+/// Without `NLM_F_CREATE`, this request only updates an existing conntrack entry.
+pub(super) fn set_timeout(entry: &Identity, seconds: u32) -> Request<NetfilterMessage> {
+    Request::new(0, about(entry, NEW, vec![be32(TIMEOUT, seconds)]))
 }
 
 pub(super) fn about(

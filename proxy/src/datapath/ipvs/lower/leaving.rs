@@ -5,6 +5,8 @@
 //!
 //! A terminating Pod on an unresponsive node stays in the slices, and nothing resets its connections. Its grace period starts once both
 //! conditions hold. An endpoint on a Down node gets no grace period.
+//!
+//! A terminating DNS endpoint is removed while it still answers, because IPVS would keep sending it queries from reused source ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,9 +17,15 @@ use ferrolb_api::ObjectKey;
 use ferrolb_api::internal::PeerState;
 
 use super::service::LoweredService;
+use crate::datapath::flows::DNS_DRAIN;
 use crate::datapath::kernel::Observed;
+use crate::linux::ipvs::VirtualServerId;
 use crate::plan::{Backend, ServicePlan};
 use crate::state::FailedEndpoints;
+
+/// The time between the deletion of a DNS endpoint's conntrack entries and the removal of its real server. Until IPVS has expired the
+/// connections of a removed real server, it drops their packets if they have a conntrack entry, and reschedules the others (`ip_vs_in_hook`).
+const DNS_REMOVAL_DELAY: Duration = Duration::from_millis(200);
 
 /// The current time, and the default drain period for removed endpoints.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +46,9 @@ struct EndpointHistory {
     terminating: BTreeSet<IpAddr>,
     /// The grace periods of the endpoints whose Pods do not use the default.
     graces: BTreeMap<IpAddr, Duration>,
-    /// The earliest future deadline in `drain_deadlines`.
+    /// When each terminating endpoint is removed from a DNS virtual server.
+    dns_deadlines: BTreeMap<(VirtualServerId, IpAddr), Instant>,
+    /// The earliest future deadline in `drain_deadlines` and `dns_deadlines`.
     next: Option<Instant>,
 }
 
@@ -86,16 +96,28 @@ impl Leaving {
             }
         }
         let terminating = backends().filter(|b| b.terminating && !b.lost);
-        let terminating = terminating.map(|b| b.addr.ip());
+        let terminating = BTreeSet::from_iter(terminating.map(|b| b.addr.ip()));
+        let mut dns_deadlines = BTreeMap::new();
+        service.retain_dns_drains(plan, |id, addr| {
+            if !terminating.contains(&addr) {
+                return true;
+            }
+            let until = before.dns_deadlines.get(&(id, addr)).copied();
+            let until = until.unwrap_or(clock.now + DNS_DRAIN + DNS_REMOVAL_DELAY);
+            dns_deadlines.insert((id, addr), until);
+            until > clock.now
+        });
         let history = EndpointHistory {
             next: drain_deadlines
                 .values()
+                .chain(dns_deadlines.values())
                 .filter(|at| **at > clock.now)
                 .min()
                 .copied(),
             drain_deadlines,
             graces,
-            terminating: terminating.collect(),
+            terminating,
+            dns_deadlines,
         };
         if let Some(next) = history.next {
             self.order.insert((next, key.clone()));

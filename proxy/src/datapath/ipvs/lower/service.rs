@@ -87,6 +87,24 @@ impl LoweredService {
         self.servers.iter_mut().filter(|(_, wanted)| wanted.drains)
     }
 
+    /// Keeps only the draining endpoints of the DNS virtual servers for which `stays` holds.
+    pub(super) fn retain_dns_drains(
+        &mut self,
+        plan: &ServicePlan,
+        mut stays: impl FnMut(VirtualServerId, IpAddr) -> bool,
+    ) {
+        let ports = plan
+            .ports
+            .iter()
+            .filter(|port| (port.port, port.protocol) == DNS);
+        let servers = ports.flat_map(|port| self.servers_of(port));
+        for id in Vec::from_iter(servers.map(|wanted| wanted.server.id)) {
+            if let Some(wanted) = self.servers.get_mut(&id) {
+                Arc::make_mut(&mut wanted.stay).retain(|addr| stays(id, addr.ip()));
+            }
+        }
+    }
+
     /// The requested scheduler and its substitute, if the kernel is missing the requested one.
     pub fn lack(&self) -> Option<MissingScheduler> {
         self.lacks
