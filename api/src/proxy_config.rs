@@ -50,7 +50,7 @@ pub struct ProxyConfig {
     pub conntrack: Conntrack,
     /// `nodePortAddresses`.
     pub node_port_addresses: NodePortAddresses,
-    /// Whether kube-proxy would serve NodePorts on 127.0.0.1 without an explicit setting, as its iptables mode does by default.
+    /// Whether kube-proxy would serve NodePorts on 127.0.0.1 even if `nodePortAddresses` does not name it, as its iptables mode does by default.
     pub implies_localhost_node_ports: bool,
     /// `bindAddress`.
     pub bind_address: IpAddr,
@@ -65,11 +65,25 @@ pub struct ProxyConfig {
 }
 
 impl ProxyConfig {
-    /// A warning that ferrolb serves no NodePorts on 127.0.0.1, if kube-proxy would do so by default with this configuration.
+    /// Always `None`, because ferrolb serves NodePorts on localhost. Kept for callers of earlier versions.
     pub fn localhost_note(&self) -> Option<&'static str> {
-        let note = "node ports do not answer at 127.0.0.1, as they do by default in kube-proxy's iptables mode: connect to a node IP, \
-                    and set iptables.localhostNodePorts to false";
-        self.implies_localhost_node_ports.then_some(note)
+        None
+    }
+
+    /// The loopback IPs that serve TCP NodePorts. As in KEP-6032, a CIDR counts only if it is a loopback CIDR. Internal.
+    #[doc(hidden)]
+    pub fn localhost_node_port_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let ranges = match &self.node_port_addresses {
+            NodePortAddresses::Ranges(ranges) | NodePortAddresses::PrimaryAnd(ranges) => {
+                &ranges[..]
+            }
+            NodePortAddresses::All | NodePortAddresses::Primary => &[],
+        };
+        let both: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        both.into_iter().filter(move |ip| {
+            let names_ip = |range: &IpNet| range.addr().is_loopback() && range.contains(ip);
+            ip.is_ipv4() && self.implies_localhost_node_ports || ranges.iter().any(names_ip)
+        })
     }
 
     /// The listen address for health checks. The default depends on the IP family of `bindAddress` (kubernetes,
@@ -203,7 +217,7 @@ impl Default for Conntrack {
     }
 }
 
-/// The node IPs that serve NodePorts. Loopback and IPv6 link-local addresses never do.
+/// The node IPs that serve NodePorts. IPv6 link-local addresses never do, and a loopback CIDR adds localhost for TCP.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum NodePortAddresses {
     /// `all`: every node IP. The default in most kube-proxy modes.

@@ -21,6 +21,7 @@ pub mod inspections;
 pub mod internal;
 mod kube_proxy;
 mod linux;
+mod localhost;
 mod losses;
 pub mod meter;
 pub mod plan;

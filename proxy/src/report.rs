@@ -86,6 +86,7 @@ impl Reporter {
         &mut self,
         datapath: &mut impl Datapath,
         planner: &Planner,
+        localhost_problem: Option<&Problem>,
         meter: &Meter,
     ) {
         let report = datapath.take_report(planner);
@@ -125,6 +126,7 @@ impl Reporter {
         self.update_status(|snapshot| {
             snapshot.problems = report.problems;
             snapshot.problems.extend_from_slice(planner.warnings());
+            snapshot.problems.extend(localhost_problem.cloned());
             if !self.forwarded.is_empty() {
                 snapshot
                     .problems

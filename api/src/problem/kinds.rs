@@ -113,6 +113,8 @@ pub const LOOSE_AFFINITY: &str = "LooseAffinity";
 pub const LOST_CONNECTIONS: &str = "LostConnections";
 /// Another program sets conntrack marks, so session affinity applies separately to each of a Service's IPs.
 pub const MARKED_CONNECTIONS: &str = "MarkedConnections";
+/// A NodePort cannot be opened on localhost.
+pub const NO_LOCALHOST_PORT: &str = "NoLocalhostPort";
 /// All firewall marks for externalTrafficPolicy Local are in use.
 pub const NO_MARKS: &str = "NoMarks";
 /// The kernel or the datapath lacks the requested scheduler.

@@ -11,8 +11,6 @@ pub(crate) struct KubeProxyConfig {
     pub(super) strict_arp: bool,
     /// The settings that ferrolb would not honour.
     pub(super) problems: Vec<Problem>,
-    /// A default behaviour of kube-proxy that ferrolb does not have.
-    pub(super) lost_default: Option<&'static str>,
     /// The KubeProxyConfiguration fields that affect ferrolb's behaviour.
     pub(super) followed: Vec<String>,
 }
@@ -34,7 +32,6 @@ pub(super) fn read(text: &str) -> KubeProxyConfig {
     let followed = leaves(&json, "").into_iter().filter(matters);
     KubeProxyConfig {
         is_ipvs: json["mode"] == "ipvs",
-        lost_default: whole.as_ref().and_then(|config| config.localhost_note()),
         strict_arp: json["ipvs"]["strictARP"] == true,
         problems: inherit(text, None).map_or_else(|problem| vec![*problem], |read| read.1),
         followed: followed

@@ -33,15 +33,6 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
         )),
         _ => {}
     }
-    let before = survey
-        .kube_proxy
-        .as_ref()
-        .filter(|_| workloads(survey, &[Program::KubeProxy]).next().is_some());
-    dropped.extend(
-        before
-            .and_then(|config| config.lost_default)
-            .map(str::to_owned),
-    );
     let give = "to the agents (Helm: node.args)";
     match workloads(survey, &[Program::KubeProxy]).next().filter(|_| !has_file) {
         Some(w) if w.flags.get("config").is_none() => {
@@ -62,10 +53,27 @@ pub(super) fn check(survey: &Survey) -> CheckStep {
         )),
         _ => {}
     }
+    if !has_file
+        && has_uninherited_localhost_ports(survey)
+        && nodes.is_none_or(|w| w.flags.get("nodeport-addresses").is_none())
+    {
+        dropped.push(format!("kube-proxy serves NodePorts on 127.0.0.1 by default: give --nodeport-addresses=all,localhost {give}, or just all if no client needs them"));
+    }
     let says = (!dropped.is_empty()).then(|| dropped.join(". "));
     step(
         "ferrolb follows all of its configuration",
         Mark::Warning,
         says,
     )
+}
+
+/// Whether kube-proxy serves NodePorts on localhost by default, and has no configuration file from which the agents could inherit that.
+fn has_uninherited_localhost_ports(survey: &Survey) -> bool {
+    let Some(proxy) = workloads(survey, &[Program::KubeProxy]).next() else {
+        return survey.distribution == Distribution::K3s && survey.has_built_in_proxy;
+    };
+    let flag = |name| proxy.flags.get(name);
+    flag("config").or(flag("nodeport-addresses")).is_none()
+        && matches!(flag("proxy-mode"), None | Some("" | "iptables"))
+        && flag("iptables-localhost-nodeports") != Some("false")
 }

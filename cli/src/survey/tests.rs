@@ -103,11 +103,7 @@ fn settings_of_kube_proxy_that_the_nodes_drop_are_named() {
     let file = json!({"image": "kube-proxy", "args": ["--config", "/etc/proxy.yaml"]});
     let usual = "mode: '', clusterCIDR: 10.244.0.0/16, clientConnection: {kubeconfig: /k}, ipvs: {strictARP: false, scheduler: lc, udpTimeout: 0s}";
     for (containers, fields, expected) in [
-        (
-            vec![&file],
-            Some(usual),
-            "node ports do not answer at 127.0.0.1",
-        ),
+        (vec![&file], Some(usual), ""),
         (
             vec![&file],
             Some("mode: '', iptables: {localhostNodePorts: false}"),
@@ -135,6 +131,11 @@ fn settings_of_kube_proxy_that_the_nodes_drop_are_named() {
             "give --cluster-cidr=10.42.0.0/16 --masquerade-all=true to",
         ),
         (vec![&flags, &plain], None, "give --masquerade-all=true to"),
+        (
+            vec![&flags],
+            None,
+            "give --nodeport-addresses=all,localhost",
+        ),
         (vec![&file], None, "reads a file"),
         (vec![&inheriting], None, ""),
     ] {

@@ -61,13 +61,8 @@ pub(crate) fn settings(datapath: Option<Datapath>, config: &ProxyConfig) -> Opti
         .into_iter()
         .filter_map(|(is_set, name)| is_set.then_some(name));
     let set = set.collect::<Vec<_>>().join(", ");
-    let of_ipvs = (datapath == Some(Datapath::Nftables) && !set.is_empty())
-        .then(|| format!("these settings have no effect on the nftables datapath: {set}"));
-    let localhost = datapath.and(config.localhost_note()).map(str::to_owned);
-    of_ipvs
-        .into_iter()
-        .chain(localhost)
-        .reduce(|first, second| format!("{first}; {second}"))
+    (datapath == Some(Datapath::Nftables) && !set.is_empty())
+        .then(|| format!("these settings have no effect on the nftables datapath: {set}"))
 }
 
 /// The problems about annotations and configuration objects that have no effect with `--proxy none`.

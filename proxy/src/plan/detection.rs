@@ -82,8 +82,12 @@ pub fn no_node_ports(state: &State) -> Option<Problem> {
     let NodePortAddresses::Ranges(ranges) = &state.proxy().node_port_addresses else {
         return None;
     };
-    // A /0 CIDR stands for an IP family that the configuration does not restrict.
-    let limits = || ranges.iter().filter(|range| range.prefix_len() > 0);
+    // A /0 CIDR stands for an IP family that the configuration does not restrict. Loopback CIDRs need no node IP.
+    let limits = || {
+        ranges
+            .iter()
+            .filter(|range| range.prefix_len() > 0 && !range.addr().is_loopback())
+    };
     let mut served = state.node_port_addresses();
     let is_unused = (ranges.is_empty() || limits().next().is_some())
         && !served

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until};
 pub use crate::compat::sync_loop::run;
 use crate::config::{Config, Nodes};
 use crate::datapath::{self, Audit, Datapath, Pass};
+use crate::localhost::LocalhostPorts;
 use crate::plan::Update;
 use crate::planner::Planner;
 use crate::report::Reporter;
@@ -65,6 +66,7 @@ pub(crate) async fn run_with_peers(
     let now = Instant::now();
     let proxy = SyncLoop {
         datapath,
+        localhost: LocalhostPorts::default(),
         planner: Planner::new(&config),
         reporter,
         schedule: Schedule::new(&config, now),
@@ -109,6 +111,7 @@ struct SyncLoop<D> {
     config: Config,
     planner: Planner,
     datapath: D,
+    localhost: LocalhostPorts,
     reporter: Reporter,
     schedule: Schedule,
     /// Whether dirty Services are waiting for the next sync pass.
@@ -227,6 +230,7 @@ impl<D: Datapath> SyncLoop<D> {
 
     fn take_some(&mut self) -> Update {
         let (update, are_more) = self.planner.take_some();
+        self.localhost.plan(&update.services, self.planner.state());
         self.has_backlog = are_more;
         update
     }
@@ -350,8 +354,11 @@ impl<D: Datapath> SyncLoop<D> {
         }
     }
 
-    /// Detects and repairs a flush of the datapath's kernel state by another program.
+    /// Detects and repairs a flush of the datapath's kernel state by another program, and retries NodePorts on localhost.
     async fn check(&mut self) {
+        if self.localhost.listen() {
+            self.publish();
+        }
         let was_flushed = self.datapath.check().await;
         if was_flushed {
             self.audit().await;
@@ -392,6 +399,7 @@ impl<D: Datapath> SyncLoop<D> {
     /// Runs the full sync that ends startup or an audit.
     async fn reconcile(&mut self) -> Pass {
         let update = self.planner.take_all();
+        self.localhost.plan(&update.services, self.planner.state());
         self.has_backlog = false;
         self.datapath.reconcile(update, &self.planner).await
     }
@@ -412,12 +420,17 @@ impl<D: Datapath> SyncLoop<D> {
 
     fn publish(&mut self) {
         let meter = &self.config.meter;
-        self.reporter
-            .publish(&mut self.datapath, &self.planner, meter);
+        self.reporter.publish(
+            &mut self.datapath,
+            &self.planner,
+            self.localhost.problem(),
+            meter,
+        );
     }
 
     /// Publishes the result of a sync pass, updates the metrics, and schedules the next audit.
     fn end_pass(&mut self, pass: Pass, scope: Scope, began: Instant) {
+        self.localhost.listen();
         self.publish();
         self.has_backlog |= self.planner.set_unsteered(self.datapath.unsteered());
         let now = Instant::now();

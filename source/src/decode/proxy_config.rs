@@ -192,16 +192,19 @@ pub(super) fn decode(value: &Value) -> Result<Parts<ProxyConfig>, FieldError> {
     let is_strict = raw.ipvs.as_ref().and_then(|ipvs| ipvs.strict_arp) == Some(true);
     config.announces_external_ips = !is_strict && (raw.mode.is_none() || mode == "ipvs");
     let addresses = raw.node_port_addresses.unwrap_or_default();
-    let is_unset = raw
-        .iptables
-        .as_ref()
-        .is_none_or(|iptables| iptables.localhost_node_ports.is_none());
-    config.implies_localhost_node_ports =
-        matches!(mode, "" | "iptables") && addresses.is_empty() && is_unset;
     config.node_port_addresses = match (mode, addresses.is_empty()) {
         ("nftables", true) => NodePortAddresses::Primary,
         _ => node_port_addresses(&addresses, &mut errors),
     };
+    let localhost = raw
+        .iptables
+        .as_ref()
+        .and_then(|iptables| iptables.localhost_node_ports);
+    config.implies_localhost_node_ports = matches!(mode, "" | "iptables")
+        && localhost != Some(false)
+        && config
+            .node_port_addresses
+            .serve(Ipv4Addr::LOCALHOST.into(), false);
     let cidrs = raw.cluster_cidr.unwrap_or_default();
     config.cluster_cidrs = match detect_mode {
         "" | "ClusterCIDR" => cluster_cidrs(&cidrs, &mut errors),
@@ -297,15 +300,22 @@ fn node_port_addresses(list: &[String], errors: &mut Errors) -> NodePortAddresse
             }
         }
     }
+    let everything = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
     let has = |word: &str| list.iter().any(|text| text == word);
     if list.is_empty() || has("all") {
-        return NodePortAddresses::All;
+        // `all` does not include localhost, so loopback CIDRs must be kept.
+        ranges.retain(|range| range.addr().is_loopback());
+        if ranges.is_empty() {
+            return NodePortAddresses::All;
+        }
+        ranges.extend(everything);
+        return NodePortAddresses::Ranges(ranges);
     }
     match (has("primary"), ranges.is_empty()) {
         (true, true) => NodePortAddresses::Primary,
         (true, false) => NodePortAddresses::PrimaryAnd(ranges),
         (false, _) => {
-            for all in [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())] {
+            for all in everything {
                 if is_whole && !ranges.iter().any(|range| all.contains(range)) {
                     ranges.push(all);
                 }

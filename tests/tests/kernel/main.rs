@@ -33,6 +33,7 @@ mod host_settings;
 mod hostport;
 mod leaving;
 mod legacy;
+mod localhost;
 mod losses;
 mod manual;
 mod many;

@@ -97,7 +97,7 @@ pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldErr
         .filter(|(field, usual, _)| at(field).is_some_and(|value| !is_usual(value, usual)))
         .map(|(field, _, message)| (*field, *message));
     let some = |text: &Option<String>| text.as_deref().is_some_and(|t| !t.is_empty());
-    let (ipvs, iptables) = (raw.ipvs.as_ref(), raw.iptables.as_ref());
+    let ipvs = raw.ipvs.as_ref();
     let mode = raw.detect_local_mode.as_deref().unwrap_or_default();
     let others = [
         (
@@ -106,24 +106,9 @@ pub(super) fn not_followed(value: &Value, raw: &ProxyConfigJson) -> Vec<FieldErr
             "is ignored: ferrolb has none of kube-proxy's feature gates, so this turns nothing on or off",
         ),
         (
-            // kube-proxy ignores `localhostNodePorts` in ipvs mode too.
-            raw.mode.as_deref() != Some("ipvs")
-                && iptables.is_some_and(|i| i.localhost_node_ports == Some(true)),
-            "iptables.localhostNodePorts",
-            "true is ignored: node ports do not answer at 127.0.0.1, so connect to a node IP",
-        ),
-        (
             raw.mode.as_deref() != Some("nftables") && raw.nftables.masquerade_all,
             "nftables.masqueradeAll",
             "is ignored, because the mode is not nftables: write it under iptables",
-        ),
-        (
-            raw.node_port_addresses
-                .iter()
-                .flatten()
-                .any(|text| text == "localhost"),
-            "nodePortAddresses",
-            "localhost is ignored: node ports do not answer at 127.0.0.1, so connect to a node IP",
         ),
         (
             ipvs.is_some_and(|i| i.strict_arp == Some(false)),
@@ -175,7 +160,7 @@ mod tests {
     use super::*;
 
     /// The settings that ferrolb follows.
-    const FOLLOWED: [&str; 23] = [
+    const FOLLOWED: [&str; 24] = [
         "apiVersion",
         "clientConnection.kubeconfig",
         "clusterCIDR",
@@ -189,6 +174,7 @@ mod tests {
         "detectLocalMode",
         "healthzBindAddress",
         "hostnameOverride",
+        "iptables.localhostNodePorts",
         "iptables.masqueradeAll",
         "ipvs.excludeCIDRs",
         "ipvs.scheduler",
@@ -201,11 +187,10 @@ mod tests {
         "nodePortAddresses",
     ];
     /// The settings of which only some values have no effect.
-    const IN_PART: [&str; 5] = [
+    const IN_PART: [&str; 4] = [
         "detectLocal.bridgeInterface",
         "detectLocal.interfaceNamePrefix",
         "featureGates",
-        "iptables.localhostNodePorts",
         "ipvs.strictARP",
     ];
 

@@ -32,11 +32,8 @@ fn external_ips_are_announced_where_kube_proxy_would_answer_for_them() {
 fn what_kube_proxy_accepts_is_accepted_with_a_warning_if_it_has_no_effect() {
     for (settings, warned) in [
         ("nodePortAddresses: [all]", ""),
-        ("nodePortAddresses: [localhost]", "nodePortAddresses"),
-        (
-            "nodePortAddresses: [localhost, primary, 192.0.2.0/24]",
-            "nodePortAddresses",
-        ),
+        ("nodePortAddresses: [localhost]", ""),
+        ("nodePortAddresses: [localhost, primary, 192.0.2.0/24]", ""),
         (
             "clientConnection: null\ndetectLocal: null\nnftables: null\nfeatureGates: {A: null}",
             "",
@@ -83,22 +80,43 @@ fn values_mean_what_they_mean_to_kube_proxy() {
 }
 
 #[test]
-fn node_ports_at_localhost_are_implied_by_the_defaults_of_the_iptables_mode() {
+fn localhost_serves_node_ports_in_iptables_mode_or_if_it_is_named() {
     for (settings, expected) in [
-        ("mode: \"\"\niptables: {localhostNodePorts: null}", true),
-        ("mode: iptables", true),
+        (
+            "mode: \"\"\niptables: {localhostNodePorts: null}",
+            "[127.0.0.1]",
+        ),
+        (
+            "mode: iptables\niptables: {localhostNodePorts: true}",
+            "[127.0.0.1]",
+        ),
         (
             "mode: iptables\niptables: {localhostNodePorts: false}",
-            false,
+            "[]",
         ),
-        ("mode: iptables\nnodePortAddresses: [primary]", false),
-        ("mode: ipvs", false),
-        ("mode: nftables", false),
+        (
+            "mode: iptables\nnodePortAddresses: [0.0.0.0/0]",
+            "[127.0.0.1]",
+        ),
+        ("mode: iptables\nnodePortAddresses: [192.0.2.0/24]", "[]"),
+        ("mode: iptables\nnodePortAddresses: [primary]", "[]"),
+        ("mode: ipvs\niptables: {localhostNodePorts: true}", "[]"),
+        (
+            "mode: ipvs\nnodePortAddresses: [all, localhost]",
+            "[127.0.0.1, ::1]",
+        ),
+        ("mode: nftables", "[]"),
+        ("mode: nftables\nnodePortAddresses: [0.0.0.0/0]", "[]"),
+        (
+            "mode: nftables\nnodePortAddresses: [primary, '::1/128']",
+            "[::1]",
+        ),
     ] {
         let text = format!(
             "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n{settings}\n"
         );
         let (config, _) = crate::proxy_config::parse(&text).unwrap();
-        assert_eq!(config.localhost_note().is_some(), expected, "{settings}");
+        let ips = Vec::from_iter(config.localhost_node_port_ips());
+        assert_eq!(format!("{ips:?}"), expected, "{settings}");
     }
 }

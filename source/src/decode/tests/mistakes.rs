@@ -595,14 +595,6 @@ fn a_setting_of_kube_proxy_that_is_not_followed_is_reported() {
     good(&format!("{proxy}{defaults}"), &[]);
     let user = include_str!("../../../../deploy/examples/kube-proxy-config.yaml");
     good(user, &[]);
-    // Where kube-proxy followed it, its loss is reported.
-    let other = proxy.replace("ipvs", "iptables");
-    let read = read(&format!("{other}iptables: {{localhostNodePorts: true}}\n"));
-    let fields = read.problems.iter().map(|p| p.field.as_str());
-    assert_eq!(
-        fields.collect::<Vec<_>>(),
-        ["iptables.localhostNodePorts", "mode"]
-    );
 }
 
 #[test]
