@@ -22,7 +22,7 @@ use crate::membership::Members;
 use crate::report::model::PoolUsage;
 use crate::store::StoreError;
 
-/// The changes and messages to deliver after a call to an `Authority`.
+/// The output of the IP assignment `Authority`: object changes for the speaker and the proxy, and messages for other members.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Object changes for the speaker, delivered immediately, because members must find each other before they can agree on IP assignments.
@@ -97,8 +97,8 @@ pub trait Authority {
         None
     }
 
-    /// A Service with its assigned IPs and the allocation result; `None` if there is no such Service. Call [`Authority::touched`] first:
-    /// after the first batch, that call runs the allocator.
+    /// A Service with its assigned IPs and the allocation result; `None` if there is no such Service. Call [`Authority::touched`] first,
+    /// because the IP allocator's initial run is deferred until that call.
     fn allocation(&self, service: &ObjectKey) -> Option<Allocation>;
 
     /// The name of [`Authority::allocation`] in earlier versions.

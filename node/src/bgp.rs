@@ -74,8 +74,8 @@ pub(crate) fn start(
             _ = stopped(stop.clone()) => return Ok(()),
         }
         let run = || async {
-            // Do not use graceful restart when MetalLB takes the sessions back: stale routes would hide a MetalLB failure from
-            // `migrate undo`.
+            // Do not use BGP graceful restart when handing the sessions back to MetalLB. Routers would keep ferrolb's routes, so `ferrolb
+            // migrate undo` could not detect that MetalLB fails to announce.
             let has_successor =
                 async { stopped(stop).await && !has_speaker.is_some_and(|has| *has.borrow()) };
             ferrolb_bgp::run::run(config, wiring, has_successor)

@@ -45,7 +45,7 @@ impl<Src> ConfigOverride<Src> {
         self
     }
 
-    /// The wrapped source. Pass its batches through [`Self::complete`].
+    /// The underlying object source, without the KubeProxyConfiguration override. Pass its batches through [`Self::complete`].
     pub(crate) fn unchanged(&mut self) -> &mut Src {
         &mut self.source
     }

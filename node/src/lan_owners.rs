@@ -55,7 +55,8 @@ impl LanOwners {
     pub(crate) fn record(&mut self, changes: &Delta<IpAddr, Arc<Address>>, now: Instant) {
         for (ip, address) in changes {
             match address.as_ref().map(|a| (a.owned(), a.owner.is_some())) {
-                // Record only these kinds of conflicting IP owner. The allocator already knows all other kinds.
+                // Record only conflicts with a LAN host, gateway, peer, or network or broadcast address. The IP allocator knows the other
+                // kinds already.
                 Some((
                     Some(
                         owner @ (Owner::Host(_)

@@ -58,7 +58,8 @@ pub(crate) struct MetricSources<'a> {
 /// Creates a Prometheus registry with the build info and the speaker's metrics.
 pub(crate) fn registry(mode: &'static str, speaker: watch::Receiver<Snapshot>) -> Registry {
     let mut registry = Registry::default();
-    // Not OpenMetrics' type `info`: tools that read the classic format would refuse the whole page.
+    // Export the build info as a gauge. With OpenMetrics' type `info`, parsers of the classic Prometheus format would reject the whole
+    // page.
     let build = Family::<[(&str, &str); 2], Gauge>::default();
     let labels = [("version", env!("CARGO_PKG_VERSION")), ("proxy", mode)];
     build.get_or_create(&labels).set(1);

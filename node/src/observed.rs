@@ -61,8 +61,8 @@ pub struct Observed {
     keeps_foreign: watch::Receiver<bool>,
     /// The name of this node. Empty in a read-only client such as the CLI.
     me: String,
-    /// The uid of this node's Node object. If that object is gone, the uid is kept until there is a new one: objects that the old
-    /// one owns are deleted with it.
+    /// The UID of this node's Node object, for owner references. Kept after the Node is deleted, until a new Node appears, so that the
+    /// objects written meanwhile are garbage-collected.
     node_uid: Option<String>,
     lan_owners: LanOwners,
     /// Publishes the IP conflicts that this node detects, for the controller.
@@ -204,7 +204,7 @@ impl Observed {
         self.touched.extend(on_nodes.iter().cloned());
         self.own_ips.mark_stale(on_nodes);
         if dirty.all {
-            // The pool of any address may have changed.
+            // Any VIP may now belong to a different pool, so refresh the status of every Service.
             self.touched.extend(self.state.services().keys().cloned());
         }
         dirty
@@ -238,7 +238,7 @@ impl Observed {
                      controller`, which corrects the status"
                 ),
             ),
-            // Only running agents remember a deleted pool, so the VIP works until they restart.
+            // Report a deleted pool although the Service's VIP still works: the agents serve that VIP only until they restart.
             Some(why) if is_pool_deleted && why.is_problem() => (why.reason, why.message.clone()),
             _ if !service.ingress.is_empty() => (Reason::Allocated, foreign.unwrap_or_default()),
             _ => explain_status(service, outcome),
@@ -304,8 +304,8 @@ impl Authority for Observed {
             None
         };
         let dirty = self.apply_changes(&batch.changes);
-        // The first allocator run covers all Services and only yields explanations. Defer it to `touched`, so that it does not delay
-        // traffic.
+        // Do not run the IP allocator on the initial object list, which would delay traffic. The run only yields status messages, so it can
+        // wait until `touched` is called.
         if earlier.is_some() {
             self.decide(&dirty);
         }

@@ -43,7 +43,7 @@ const MAX_ANSWER_BYTES: usize = 4096;
 /// The start of kube-proxy's `/healthz` body before its first sync. The status is 200 even then, so only the body differs.
 const NEVER_UPDATED: &str = r#"{"lastUpdated":"0001-"#;
 
-/// Whether another proxy could serve a node alone.
+/// The health of another service proxy on this node, such as kube-proxy: whether it could serve the traffic without ferrolb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Health {
     Silent,
@@ -182,7 +182,8 @@ pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
     matches!(answer, Ok(Ok(answer)) if answer.status() == 200)
 }
 
-/// Checks the other proxy's health once. If the result may remove ferrolb's own rules, kube-proxy's rules are checked too.
+/// Checks the other proxy's `/healthz` once. With `has_own_rules`, a healthy result leads to the removal of ferrolb's rules, so this also
+/// verifies that kube-proxy's rules contain Services.
 pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     let answer = tokio::time::timeout(HEALTH_TIMEOUT, async {
         let answer = get(at, "/healthz", MAX_ANSWER_BYTES).await.ok()?;
@@ -196,7 +197,7 @@ pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
         Err(_) if accepts(at).await => return Health::Unready,
         _ => return Health::Silent,
     }
-    // kube-proxy may have synced only an IP family that has no Services.
+    // kube-proxy may report healthy after syncing only an IP family without Services, so check its rules before ferrolb's are removed.
     if has_own_rules
         && rules_of_kube_proxy()
             .await

@@ -144,7 +144,7 @@ pub(crate) async fn start(
         Some(datapath) => {
             let ips = ferrolb_host::watch(Addresses::OF_NODE, Gateways::Ignored, interfaces_of);
             interfaces = ips.await.map_err(Error::failed)?;
-            // The initial interface IPs have not been compared with the node's IPs yet.
+            // Treat the initial interface IPs as a change, so that the main loop checks the node's IPs against them once.
             interfaces.mark_changed();
             let (part, programmed) = proxy(
                 args,
@@ -166,8 +166,8 @@ pub(crate) async fn start(
             (Some(part), Some(programmed))
         }
         None => {
-            // With `--coexist`, the agent removes its leftover proxy rules itself. An announce-only agent may have no permission to read
-            // them.
+            // Warn about leftover ferrolb proxy rules, except with `--coexist`, which removes them. Ignore errors, because an announce-only
+            // agent may have no permission to read the rules.
             if launch.role.is_none()
                 && let Ok(Some(leftover)) = ferrolb_proxy::internal::leftover_table().await
             {
@@ -194,8 +194,8 @@ pub(crate) async fn start(
     settings.pace = args.pace;
     settings.arp_limit = args.arp_limit;
     if args.proxy == ProxyMode::None {
-        // While an announce-only agent is down, its kernel does not answer for its VIPs. So the other members wait no longer than for a
-        // failed node. They notice the agent's closed port up to one heartbeat late.
+        // With `--proxy none`, nothing answers ARP or NDP for this node's VIPs while the agent restarts, so fail over as fast as for a dead
+        // node. Subtract one heartbeat interval for a crash, which the other members notice up to that much later.
         let timers = &mut settings.timers;
         timers.crash_hold = timers.declare.saturating_sub(timers.heartbeat);
         timers.hold = timers.declare;
@@ -249,8 +249,8 @@ pub(crate) async fn start(
     };
     let (ask_for_flows, flow_checks) = mpsc::channel(1);
     let (tell_surplus, has_surplus) = watch::channel(false);
-    // Do not rebalance VIPs in a takeover from MetalLB. All agents start at once, as after a power cut, but MetalLB still announces each
-    // VIP from its current node.
+    // Automatic VIP rebalancing is meant for a cluster-wide restart. A takeover from MetalLB also starts all agents at once, but there each
+    // VIP must stay on the node from which MetalLB still announces it.
     if launch.inheritance.is_none() {
         wiring.spreader = Some(Spreader::new(ask_for_flows, tell_surplus));
     }

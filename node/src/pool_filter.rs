@@ -37,7 +37,7 @@ impl PoolFilter {
             return changes;
         }
         let mut wanted = self.all.clone();
-        // MetalLB's legacy ConfigMap without pools may still have BGP peers.
+        // Never filter out a legacy MetalLB ConfigMap that has no pools: it cannot conflict with IPAddressPools, and may define BGP peers.
         let is_neutral = |object: &Object| matches!(object, Object::LegacyConfig(config) if config.pools.is_empty());
         wanted.retain(|(kind, _), object| {
             in_force.is_none_or(|counts| counts == *kind) || is_neutral(object)

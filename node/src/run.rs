@@ -201,7 +201,7 @@ impl<A: Authority> Node<A> {
         self.authority.members(&members);
         self.listeners.apply(&batch, self.identity.me());
         self.update_members(&[]);
-        // The proxy gets the objects before the status cache does, because traffic is waiting.
+        // Update the status cache last, from a copy of the initial objects, so that the proxy can start programming Services sooner.
         let (changes, problems) = (batch.changes.clone(), batch.problems.clone());
         self.step(|authority, now| authority.source(batch, now));
         self.status.apply(&changes, problems.as_deref());
@@ -227,8 +227,8 @@ impl<A: Authority> Node<A> {
         if self.status.tick(&self.parts, now) {
             let speaker = self.parts.speaker.snapshot.borrow().clone();
             let has_started = *self.parts.speaker.has_started.borrow();
-            // Read the VIPs after the speaker's snapshot. Otherwise a node that has just learnt the VIP owners could publish that it
-            // announces nothing.
+            // Refresh the VIP statuses, so that they are no older than the speaker snapshot. Otherwise the snapshot could show startup as
+            // complete while the VIP list is still empty, and this node would publish that it announces nothing.
             self.update_vips();
             self.status
                 .publish(&speaker, has_started, &self.parts, &mut self.authority, now);

@@ -26,7 +26,7 @@ pub(crate) fn start(
     speaker: watch::Receiver<Snapshot>,
 ) {
     let is_ours = args.proxy.is_ours();
-    // An agent that listens on kube-proxy's metrics port would mistake itself for kube-proxy.
+    // kube-proxy is detected through its metrics port. If this agent listens on that port, skip the detection, or it would detect itself.
     let has_port = args.metrics.is_some_and(|own| own.port() == METRICS_PORT);
     let beside = other_proxy::of(args).filter(|_| !has_port);
     tokio::spawn(async move {

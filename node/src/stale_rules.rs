@@ -19,10 +19,11 @@ use crate::other_proxy::{self, Health};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval for a proxy without a health port, such as Cilium.
 const THIRD_PROXY_INTERVAL: Duration = Duration::from_secs(15);
-/// How many consecutive health checks of the other proxy must agree. kube-proxy syncs its two IP families one after the other, and may
-/// restart.
+/// How many consecutive health checks of the other proxy must give the same result before the agent acts. A single result may mislead,
+/// because kube-proxy syncs its two IP families one after the other, and may restart.
 const MIN_EQUAL_ANSWERS: u32 = 3;
-/// For how many health checks a proxy may be silent before the agent logs its absence. `ferrolb migrate undo` restarts kube-proxy.
+/// How many health checks the other proxy may miss before the agent logs its absence. Allows for a kube-proxy restart, as in
+/// `ferrolb migrate undo`.
 const RESTART_POLLS: u32 = 30;
 
 /// The other proxy of a node on which ferrolb is not the proxy.
@@ -105,7 +106,7 @@ impl OtherProxy {
     /// The problem to report if the node has no service proxy. A silent health port is not enough evidence, because not every proxy has
     /// one.
     async fn absence(&self, has_own_rules: bool, has_answered: bool) -> Option<Problem> {
-        // A second agent may be the proxy of this machine.
+        // If another ferrolb agent on this machine holds the datapath lock, the node does have a service proxy.
         if lock::datapath_holder().await.is_some() {
             return None;
         }

@@ -130,7 +130,8 @@ impl<S: Store> Standalone<S> {
             .outcomes(changed.iter().map(|key| (key, outcomes.get(key))));
         let any = !changed.is_empty();
         if any || dirty.all {
-            // Messages about Services' unmet VIP and node port requests name pools and other Services, so they may be stale now.
+            // Recheck the Services that did not get a requested VIP or node port: their messages name pools and Services that may have
+            // changed.
             self.uncompared.extend(self.log.unmet().cloned());
         }
         self.touched.extend(changed);

@@ -209,7 +209,7 @@ async fn from_cluster(
         cluster,
         signals,
         async |me| {
-            // This runs after the first list, when the API server is known to be reachable.
+            // This closure runs after the initial list of objects has arrived, so the API server is known to be reachable for this read.
             let known = known::read(&client, &args.namespace, args.class.as_deref()).await;
             let settings = Settings { known, ..settings };
             let observed = Observed::new(settings).keeping_foreign(keeps_foreign);
@@ -272,7 +272,7 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     let local = Vec::from_iter(local.map_err(Error::failed)?.ips());
     identity::on_this_machine(args, identity.me(), &local)?;
     info!(node = identity.me(), addresses = ?identity.addresses(), members = identity.membership().members().len(), "starting");
-    // Alongside another proxy, the KubeProxyConfiguration belongs to that proxy.
+    // If ferrolb is not the proxy, warn that it mostly ignores the KubeProxyConfiguration.
     let ours = args.proxy.is_ours();
     let configuration = config
         .iter()
@@ -289,13 +289,14 @@ async fn start_with<Src: Source + 'static, A: Authority>(
     };
     let authority = authority?;
     let config = config.unwrap_or_default();
-    // The kubelet probes the agent's own port in every role, whereas load balancers check kube-proxy's port.
+    // With `--coexist`, the agent has its own health port for the kubelet. While it is the proxy, it must also serve kube-proxy's health
+    // port, which external load balancers check.
     let of_kube_proxy = config.healthz_address();
     if ours && launch.role.is_some() && launch.may_open(of_kube_proxy) {
         health_server.answer_at(of_kube_proxy);
     }
     if ours {
-        // Log kube-proxy's wording, which its users search for.
+        // Log the local traffic detection mode in kube-proxy's wording, which its users search for.
         let detector = match &config.detect_local {
             DetectLocal::ClusterCidr if config.cluster_cidrs.is_empty() => {
                 "none, because clusterCIDR is not set".to_owned()

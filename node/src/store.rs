@@ -25,8 +25,8 @@ use crate::agreement::table::{Ballot, MAX_ROUND, MAX_TABLE_BYTES, Saved, Table};
 pub const FILE: &str = "assignments.json";
 const CORRUPT_COPY: &str = "assignments.json.corrupt";
 const FORMAT_VERSION: u32 = 1;
-/// The size limit of the state file. Two assignment tables, with their field names, are less than eight times as large as one encoded
-/// table.
+/// The size limit of the state file. The file holds up to two assignment tables, in a format less than four times the size of the wire
+/// format.
 const MAX_FILE_BYTES: u64 = 8 * MAX_TABLE_BYTES as u64;
 
 /// Why the IP assignment state could not be saved or loaded.

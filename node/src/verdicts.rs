@@ -56,7 +56,8 @@ fn read(state: &Path) -> (Verdicts, Peers) {
         FILES.map(|file| remembered::read(&state.join(file)));
     let suspects: Option<BTreeSet<String>> = remembered::read(&state.join(SUSPECTS_FILE));
     if suspects.is_none() {
-        // Version 0.2.0 also lists pods that answer TCP but no ping. Pods on reachable nodes are listed again after their first reply.
+        // `stored.pods` lists the nodes whose pods answer pings, but version 0.2.0 also counted TCP replies. So drop its entries for
+        // reachable nodes; the first ping reply restores each entry.
         stored
             .pods
             .retain(|node, _| stored.unreachable.contains_key(node));

@@ -70,7 +70,7 @@ impl Fetch {
     }
 
     fn request_parts(&mut self, now: Instant) -> Message {
-        // All table chunks before the last requested range have arrived.
+        // Search for the first missing assignment table chunk from the last requested range on, because all earlier chunks have arrived.
         let before = self.requested.start;
         let missing = self.parts.iter().skip(before).position(Option::is_none);
         let start = before + missing.unwrap_or(0);
@@ -95,8 +95,8 @@ impl Fetch {
     /// Whether the sending member has delivered no table chunk for so long that another member should be asked.
     pub(super) fn is_stuck(&self, timers: Timers, now: Instant) -> bool {
         let quiet = now.saturating_duration_since(self.last_part);
-        // Require ten table chunks per second (with unscaled timers), so that a member that trickles them cannot block fetching from
-        // others.
+        // An assignment table download counts as stuck below ten chunks per second (with unscaled timers). Otherwise a slow sender could
+        // keep this node from fetching the table from another member.
         let received = u32::try_from(self.received).unwrap_or(u32::MAX);
         let slowest = timers.resend().saturating_mul(received.saturating_add(20));
         quiet >= 20 * timers.resend() || now.saturating_duration_since(self.started_at) >= slowest

@@ -154,8 +154,8 @@ impl Machine {
             self.elect(true, now);
         }
         if let Some(stuck) = self.fetch.take_if(|f| f.is_stuck(self.timers, now)) {
-            // The member may have moved on to a newer assignment table. If it still claims the undelivered version, fetch from other
-            // members.
+            // A table download also stalls if its source has moved on to a newer assignment table. So distrust the source only if it still
+            // advertises the version that it failed to deliver.
             if self.peers.claims(stuck.source(), stuck.version()) {
                 self.peers.undelivered(stuck.source(), now);
             }
@@ -192,7 +192,8 @@ impl Machine {
         self.peers.leads(self.peers.me())
     }
 
-    /// Determines the leader, and starts or stops leading accordingly. With `has_news`, sends the status even if the leader is unchanged.
+    /// Determines the Paxos leader, and starts or stops leading. Sends this member's Paxos status if the leader changed or `has_news` is
+    /// set.
     fn elect(&mut self, has_news: bool, now: Instant) {
         let changed = self.peers.elect(self.acceptor.yields());
         match (self.is_elected(), self.proposer.ballot().is_some()) {
@@ -220,7 +221,8 @@ impl Machine {
             .peers
             .round_to_outbid(self.acceptor.state().promised.round);
         if let Some(ballot) = self.proposer.prepare(self.peers.me(), outbid) {
-            // The other members see this Paxos promise in our status message, and recognise the ballot as the sender's.
+            // There is no separate Paxos prepare message: a status in which the leader promises its own ballot asks the others to promise
+            // it too.
             self.acceptor.promise_own(ballot, now);
         }
     }
@@ -333,7 +335,8 @@ impl Machine {
         }
         let is_behind =
             status.agreed < self.agreed().version || status.held != self.acceptor.durable().held;
-        // Reply at once if the sender's status has changed and is behind ours.
+        // If the sender's Paxos status changed and its assignment tables are out of step with ours, send our status now so that it can
+        // catch up.
         if self.peers.record(&from, status) && is_behind {
             self.send_status(from);
         }

@@ -12,7 +12,7 @@ pub(crate) const BUCKETS: usize = 64;
 pub enum ManifestMessage {
     /// A summary of the sender's manifests.
     Digests {
-        /// The sender's ferrolb version. Another version may compute another digest for the same object.
+        /// The sender's ferrolb version. Different versions may compute different digests for the same manifest object.
         version: String,
         /// For each hash bucket, the sum of the digests of its manifest objects.
         sums: Vec<u32>,
@@ -21,7 +21,7 @@ pub enum ManifestMessage {
     List {
         /// The index of the requested hash bucket of manifest objects.
         bucket: usize,
-        /// How many of the bucket's objects the sender has already received.
+        /// The pagination offset: how many manifest objects of the hash bucket the requester has already received.
         skip: usize,
     },
     /// The answer to `List`, with as many objects as fit into a message.

@@ -43,7 +43,7 @@ impl Default for RoundLimit {
 }
 
 impl RoundLimit {
-    /// Whether this member, which promised Paxos round `promised`, believes that another member is at `round`.
+    /// Whether another member's Paxos `round` is within the permitted increase over the round that this member has `promised`.
     pub(super) fn permits(&self, promised: u64, round: u64, now: Instant) -> bool {
         let left = match promised {
             0 => MAX_FIRST_ROUND,

@@ -71,7 +71,7 @@ pub(super) fn apply(
 pub(super) fn size(key: &ObjectKey, assignment: &Assignment) -> usize {
     let name = key.namespace().len() + key.name().len();
     let addresses = assignment.cluster_ips.len() + assignment.addresses.len();
-    // Each character may need JSON escaping: once in a pool name, and twice in a port name.
+    // JSON escaping expands a byte to at most 6 bytes in a pool name, and to 7 in a port name, which is JSON-encoded twice.
     let pool = 6 * assignment.pool.as_deref().map_or(0, str::len);
     let ports = match &assignment.node_ports[..] {
         [] => 0,

@@ -54,7 +54,7 @@ impl TableServer {
         self.0.retain(|(kept, _), _| saved.table(kept).is_some());
         let base = saved.table(&have);
         let key = (version.clone(), Some(have));
-        // A transfer that began as a delta must continue as one.
+        // Serve a cached delta even if its base assignment table is gone, because a download cannot switch to the full table midway.
         if let Some(bytes) = self.0.get(&key) {
             return Some((Arc::clone(bytes), true));
         }

@@ -12,7 +12,8 @@ use super::follow;
 use crate::other_proxy::serves;
 use crate::publish::heartbeat::PROXY;
 
-/// Whether the API server responds directly but not at its ClusterIP, in a cluster where no other proxy is about to start.
+/// Whether this node evidently has no service proxy: the API server responds directly but not at its ClusterIP, and the agents' Leases do
+/// not suggest that another proxy is about to start.
 pub(super) async fn has_no_proxy(client: &Client, namespace: &str) -> Result<bool, String> {
     let leases = Api::<Lease>::namespaced(client.clone(), namespace);
     let leases = match leases.list(&ListParams::default()).await {
@@ -20,7 +21,8 @@ pub(super) async fn has_no_proxy(client: &Client, namespace: &str) -> Result<boo
         Err(error) if follow::is_forbidden(&error) => Vec::new(),
         Err(error) => return Err(refusal(&error, "list leases").to_string()),
     };
-    // Leases survive a reboot. If all agents have run alongside another proxy, a booting or joining node will get that proxy too.
+    // Each agent's Lease records its proxy mode, even across a reboot. If all say `none`, the cluster uses another proxy, which may just
+    // not have started on this node yet.
     let proxies = Vec::from_iter(leases.iter().filter_map(|l| l.annotations().get(PROXY)));
     if !proxies.is_empty() && proxies.iter().all(|proxy| *proxy == "none") {
         return Ok(false);

@@ -49,7 +49,8 @@ pub fn workloads(
     follow(api, named(name), Permission::Required, read)
 }
 
-/// Watches the DaemonSets in MetalLB's namespace. Deleting that namespace deletes ferrolb's Role there, and must not stop the proxy.
+/// Watches the DaemonSets in MetalLB's namespace. A denied request counts as an empty list, because deleting that namespace also deletes
+/// ferrolb's RBAC Role there.
 pub(super) fn speakers(client: &Client, namespace: &str) -> Followed<Workload> {
     let api = api(client, "apps/v1", "DaemonSet", namespace);
     let read = |object: &DynamicObject| workload::read("DaemonSet", object);

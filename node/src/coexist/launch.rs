@@ -17,7 +17,7 @@ use crate::stale_rules::is_about_kube_proxy;
 
 /// A `loadBalancerClass` that no Service can have, so that the agent leaves all Services to another load balancer.
 pub(crate) const NO_CLASS: &str = "(none while MetalLB runs)";
-/// How long the agents have to claim the VIPs that MetalLB announces from their nodes.
+/// In a takeover from MetalLB, how long each agent handles only the VIPs that MetalLB announces from its node, so that no VIP moves.
 const INHERIT_TIME: Duration = Duration::from_secs(5);
 /// How long a MetalLB speaker may keep running after its DaemonSet was stopped.
 const SPEAKER_EXIT_TIME: Duration = Duration::from_secs(5);
@@ -73,7 +73,8 @@ impl Launch {
         args
     }
 
-    /// Whether the agent serves health check NodePorts. kube-proxy retries a port that is in use only at its next sync.
+    /// Whether the agent serves health check NodePorts. They stay free while kube-proxy may start, because kube-proxy retries a failed bind
+    /// only at its next sync.
     pub(crate) fn has_proxy_ports(&self) -> bool {
         self.role.is_none_or(|role| role.proxy == ProxyRole::Ours)
     }
@@ -89,7 +90,8 @@ impl Launch {
         self.has_proxy_ports() || ![HEALTHZ_PORT, METRICS_PORT].contains(&at.port())
     }
 
-    /// Resolves once this agent may write its node's announcement status objects. The agent and MetalLB would delete each other's.
+    /// Resolves once this agent may write its node's ServiceL2Status and ServiceBGPStatus objects. While a MetalLB speaker runs on the
+    /// node, the two would delete each other's objects.
     pub(crate) fn may_write_statuses(&self) -> impl Future<Output = ()> + use<> {
         let (announces, has_speaker) = (self.announces(), self.has_speaker.clone());
         async move {
@@ -104,8 +106,8 @@ impl Launch {
     }
 }
 
-/// Keeps VIPs on the nodes from which MetalLB announces them, so that connections survive. At first the speaker receives only
-/// this node's Services, or the agent that starts first would take them all.
+/// In a takeover from MetalLB, keeps each VIP on its current node, so that connections survive. At first ferrolb's speaker sees only the
+/// Services that MetalLB announces from this node; otherwise the first agent to start would take all VIPs.
 #[derive(Debug)]
 pub(crate) struct Inheritance {
     services: BTreeSet<ObjectKey>,
@@ -133,7 +135,7 @@ impl Inheritance {
         own.flatten().collect()
     }
 
-    /// Filters the object changes for the speaker. Changes to other nodes' Services are deferred for [`INHERIT_TIME`].
+    /// In a takeover from MetalLB, hides from the speaker for [`INHERIT_TIME`] the Services that MetalLB does not announce from this node.
     pub(crate) fn filter_changes(&mut self, mut changes: Vec<Change>, now: Instant) -> Vec<Change> {
         if now >= *self.until.get_or_insert(now + INHERIT_TIME) {
             changes.splice(..0, std::mem::take(&mut self.deferred));

@@ -112,7 +112,7 @@ impl<'a> Observer<'a> {
                 .iter()
                 .all(|set| role::announces(set, &node.labels, announces_now)),
         };
-        // A migration labels the nodes only if MetalLB has BGP peers.
+        // Whether MetalLB's speaker may have BGP sessions on this node. A migration sets `SPEAKER_LABEL` only if MetalLB has BGP peers.
         let may_peer =
             |set: &Workload| !set.is_migrating() || node.labels.contains_key(SPEAKER_LABEL);
         let metrics_port = self.args.metrics.map(|at| at.port());
@@ -237,8 +237,8 @@ impl<'a> Observer<'a> {
             if let Ok(role) = self.role(Some(current)).await
                 && role != current
             {
-                // Change roles only while the API server responds. A restarted agent announces nothing until it has listed all objects, and
-                // k3s stops the API server with kube-proxy.
+                // A role change restarts the agent, which then announces no VIP until it has listed all objects. So wait until the API
+                // server responds: on k3s, stopping kube-proxy also stops the API server.
                 if self.client.apiserver_version().await.is_ok() {
                     return role;
                 }

@@ -19,9 +19,9 @@ use crate::other_proxy::Health;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProxyRole {
     Ours,
-    /// ferrolb keeps its rules up to date, but leaves kube-proxy's ports free.
+    /// ferrolb is handing the node over to another proxy: it keeps its own rules up to date, but leaves kube-proxy's ports free.
     Leaving,
-    /// Like `Leaving`, but kube-proxy has stopped, so ferrolb removes its stale rules.
+    /// ferrolb stands in for a stopped kube-proxy: it serves traffic and removes kube-proxy's stale rules, but leaves its ports free.
     Fallback,
     Other,
 }
@@ -103,10 +103,11 @@ pub(super) fn proxy(seen: Proxies) -> ProxyRole {
     }
 }
 
-/// Whether the agent on a Node with these labels announces VIPs without a recorded role, given MetalLB's speaker DaemonSet.
+/// Whether the agent on a Node with `labels` announces VIPs, judged by MetalLB's speaker DaemonSet. Applies if the `ferrolb-roles`
+/// ConfigMap names no announcer.
 pub(super) fn announces(speakers: &Workload, labels: &Labels, announces_now: bool) -> bool {
-    // During a migration both ferrolb and MetalLB answer ARP and NDP, so that there is no gap. All agents take part, so that hand-back
-    // preserves connections when a MetalLB speaker attracts a VIP to its node.
+    // During a migration both ferrolb and MetalLB answer ARP and NDP, so that there is no gap. All agents take part: if MetalLB draws a
+    // VIP's traffic to another node, the agent there must forward existing connections to the VIP's previous node.
     if speakers.is_migrating() {
         return true;
     }

@@ -97,7 +97,8 @@ async fn supervise(args: &AgentConfig) -> Result<(), Error> {
         }
         let _ = stop.try_send(("none: the role changes", Stop::Restart));
         agent.await.map_err(Error::failed)??;
-        // The kernel must not answer for MetalLB's VIPs, and kube-proxy would mistake them for node IPs.
+        // Remove leftover VIPs from the interfaces. The kernel would answer ARP for VIPs that MetalLB now announces, and kube-proxy would
+        // mistake them for node IPs.
         if (!next.announces || next.proxy != ProxyRole::Ours)
             && let Err(error) = remove_leftovers().await
         {

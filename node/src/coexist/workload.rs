@@ -18,7 +18,7 @@ pub const KUBE_PROXY_LABEL: &str = "ferrolb.io/kube-proxy";
 pub const SPEAKER_LABEL: &str = "ferrolb.io/metallb";
 /// The annotation that marks a DaemonSet whose migration is in progress.
 pub const MIGRATING: &str = "ferrolb.io/migrating";
-/// The field of a node affinity with which a migration restricts a workload.
+/// The `nodeAffinity` field that `ferrolb migrate` sets to keep a replaced workload's pods off nodes.
 pub const REQUIRED_AFFINITY: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 /// The prefix of the Node labels with which a migration limits where a workload runs.
 const LABEL_PREFIX: &str = "ferrolb.io/";
@@ -210,7 +210,8 @@ pub fn read(kind: &'static str, object: &DynamicObject) -> Option<Workload> {
         .max(u64::from(kind == STATIC_POD)),
         ready: largest(&["/status/readyReplicas", "/status/numberReady"]),
     };
-    // Reapplying its manifest may scale a restricted Deployment up, but the pods stay pending.
+    // Count only the ready pods of a Deployment that `ferrolb migrate` stopped. Reapplying its manifest may scale it up again, but the new
+    // pods match no node and stay Pending.
     if kind == "Deployment" && workload.is_restricted() {
         workload.pods = workload.ready;
     }

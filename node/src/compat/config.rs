@@ -105,7 +105,7 @@ pub struct Options {
     pub no_hand_back: bool,
     /// Connections are not counted in conntrack.
     pub no_accounting: bool,
-    /// In a cluster, do only what MetalLB and another proxy do not do.
+    /// In a cluster, announce VIPs only where MetalLB does not, and proxy Services only where no other proxy does.
     pub coexist: bool,
     /// For how many seconds BGP routers keep the routes of an agent that restarts: at most 4095. `None`: the default.
     pub bgp_restart_time: Option<u16>,

@@ -31,8 +31,8 @@ use crate::{key_file, orders, thread};
 
 /// How often a member resends its API server health report, in case a datagram was lost or another member restarted.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
-/// A health report's lifetime in `REPORT_INTERVAL` ticks, longer than a slow member may be silent. Counting ticks means that a pause of
-/// this process expires no report.
+/// How many `REPORT_INTERVAL` ticks a member's API server health report stays valid: longer than a slow member may be silent. Counted in
+/// ticks rather than wall time, so that reports do not expire while this process is paused.
 const REPORT_LIFETIME: f64 = 24.0;
 /// How long another member must rank higher before the control-plane VIP moves. Covers two health reports from each member.
 const MOVE_DELAY: Duration = Duration::from_millis(600);
@@ -213,7 +213,7 @@ impl<'a> Member<'a> {
             .members
             .iter()
             .map(|(name, ip)| (name.clone(), Some(*ip)));
-        // `wiring.orders` stays unconnected, because the members' health reports carry the drain state.
+        // The speaker gets no drain requests (`wiring.orders`). Instead, a drain lowers this member's weight as a candidate for the VIP.
         let mut speaker = parts::speaker(settings, wiring, members.collect(), tasks)?;
         speaker.changes.put(objects(address));
         Ok(Self {

@@ -90,7 +90,7 @@ pub(super) fn status(
     }
 }
 
-/// Adapts the speaker's advice, which assumes Services and pools, to the control plane.
+/// Rewords a speaker problem for the control-plane VIP, because the original advice refers to Services and pools.
 fn reworded(mut problem: Problem) -> Problem {
     if let Cause::Reported {
         problem: name,

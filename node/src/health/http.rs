@@ -34,7 +34,7 @@ pub(super) enum Answer {
 /// The health of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeHealth {
-    /// Whether the datapath is in sync and VIP ownership has settled.
+    /// Whether the datapath is in sync, the BGP configuration is usable, and this agent has learnt which node owns each VIP.
     pub(super) healthy: bool,
     /// Whether load balancers should send new connections here. False once the Node is being deleted or is gone.
     pub(super) eligible: bool,

@@ -33,8 +33,8 @@ use crate::http::{Connections, Port, as_kube_proxy};
 /// The delay between attempts to bind a health check port.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Health check listeners may use one in this many file descriptors. Each listener may hold a second descriptor for a connection that waits
-/// at the connection limit, and as many again go to active connections.
+/// The spare file descriptors budgeted per health check listener. Besides its own socket, a listener needs descriptors for waiting and
+/// active connections.
 const OPEN_FILES_PER_PORT: usize = 8;
 /// The maximum number of connections across all Services' health check ports.
 const MAX_CONNECTIONS: usize = 1024;
@@ -165,7 +165,7 @@ impl HealthServer {
     /// Records whether this node is healthy. Call this on every iteration of the main loop, because it also proves liveness.
     pub(crate) fn node(&self, healthy: bool, now: Instant) {
         for served in self.node.iter().flat_map(|(_, served)| served) {
-            // Nothing waits for this change: the value is read when a health check arrives.
+            // Update the node's health without notifying receivers, because the HTTP handler reads the value on each request.
             served.answer.send_if_modified(|answer| {
                 *answer = Answer::Node(NodeHealth {
                     healthy,

@@ -42,7 +42,7 @@ pub(crate) fn start(
     proxy: ProxyChoice,
     mut found: watch::Receiver<ReportedOwners>,
 ) -> watch::Sender<Annotations> {
-    // The first renewal removes the problems of the previous agent.
+    // Start with an empty problem list, so that the first Lease renewal clears the problems that the previous agent process published.
     let (sender, mut problems) = watch::channel(write_report(&[], &Default::default()));
     let leases: Api<Lease> = Api::namespaced(client, namespace);
     let node = node.to_owned();
@@ -75,7 +75,7 @@ pub(crate) fn start(
     sender
 }
 
-/// Times the renewals: one per interval, and at most one more if the problems change.
+/// Schedules the agent's Lease renewals: one per interval, and at most one more if the node's problems change.
 struct Schedule {
     tick: Interval,
     may_write_early: bool,

@@ -48,7 +48,8 @@ pub fn attribute<'a>(
         {
             of.clear();
         }
-        // Do not merge lost-connection problems. Each is one node's measurement, which `explain` replaces with that node's newer answer.
+        // Keep lost-connection problems separate per node, so that `ferrolb explain` can replace each with fresher data from that node's
+        // agent.
         let measured_by = node.filter(|_| problem.kind == kinds::LOST_CONNECTIONS);
         ((problem, measured_by), node)
     });

@@ -187,7 +187,8 @@ impl StatusPublisher {
         let Some(api) = &mut self.api else { return };
         api.publisher.send(events, |key| uid(entries, key));
         let wanted = api.announcements.wanted(news, now);
-        // Until it has learnt each VIP's owner, a node cannot claim that it announces nothing.
+        // Write no ServiceL2Status until this node has learnt each VIP's owner. Its desired set is empty until then, which would delete
+        // valid objects.
         if node.settled {
             api.writer.set_desired(wanted, owner);
         }

@@ -93,7 +93,7 @@ pub(crate) struct StatusCache {
     programmed: BTreeSet<ObjectKey>,
     /// The proxy's status of the Services that have a problem, direct forwarding (DSR) or excluded endpoints.
     unusual: BTreeMap<ObjectKey, Arc<Proxied>>,
-    /// The externalIPs that the proxy has made local, for the Services that have any.
+    /// The externalIPs that the proxy has bound as local addresses on this node, by Service.
     bound: BTreeMap<ObjectKey, BTreeSet<IpAddr>>,
     /// The L2Advertisements and BGPAdvertisements that exist but cannot be read.
     unreadable: Vec<String>,
@@ -564,7 +564,7 @@ impl StatusCache {
             me: &self.me,
             proxying,
             is_configured: self.announces_external_ips,
-            // The externalIP may also be another Service's VIP.
+            // Ignore the speaker's status of the externalIP if the speaker handles that IP as another Service's load-balancer IP.
             speaker: speaker.filter(|address| address.is_external_ip()),
         })
     }
@@ -586,7 +586,7 @@ impl StatusCache {
         {
             return Refused::Here;
         }
-        // These refusal reasons do not depend on which node has the IP.
+        // Every node refuses an IP if externalIPs are disabled or a limit is exceeded, even if the IP is one of this node's own.
         let general = matches!(reason, Reason::ExternalIpsOff | Reason::OverLimit);
         let servers = proxied.ports.iter().flat_map(|port| &port.servers);
         let mut refused = servers.filter(|s| s.refused == Some(reason));

@@ -84,7 +84,7 @@ pub fn decide(
         }
     }
     if let Some(refusal) = facts.refusal {
-        // If no node announces a VIP that the proxy excludes, the proxy's refusal names the cause.
+        // If a VIP is unannounced because the proxy refused to program it, show the proxy's message, which has the root cause.
         let is_cause = facts.programmed == Programmed::Yes
             && [reason, refusal.reason] == [Reason::NotProgrammed; 2];
         if state == ServiceState::Serving || is_cause {
@@ -319,8 +319,8 @@ fn first_fault(
     (ServiceState::Serving, reason, text.to_owned())
 }
 
-/// Explains how `externalTrafficPolicy: Local` keeps clients from the endpoints, given the `reason` so far. A node without an endpoint
-/// announces a VIP if another Service that shares the VIP has endpoints there.
+/// The message for a Service that is unreachable because of `externalTrafficPolicy: Local`: its VIP is unannounced, or is announced from a
+/// node that has endpoints only for another Service that shares the VIP.
 pub(crate) fn local_policy_fault(
     reason: Reason,
     view: &Service,

@@ -97,7 +97,7 @@ impl NodeStatus {
     }
 }
 
-/// The default `kept_connections` for an older agent, through which no connections pass once its VIPs have moved.
+/// The default `kept_connections` for an older agent that omits the field. Such an agent carries no connections to its former VIPs.
 fn none_kept() -> Option<usize> {
     Some(0)
 }

@@ -44,7 +44,7 @@ pub fn explain<'p>(
     if let Some(text) = other_family(service, slices) {
         return Some(text);
     }
-    // A Service with an EndpointSlice of its own gets no endpoint from a Pod.
+    // Blame a Pod only if the Service has no EndpointSlice, because only then are endpoints derived from Pods.
     if slices.of(key).next().is_none()
         && let Some(pod) =
             unusable.find(|pod| pod.key.namespace() == key.namespace() && selects(service, pod))
@@ -61,7 +61,7 @@ pub fn explain<'p>(
     }
     let unread = unread.filter_map(|p| Some((p, p.subject.object()?.1)));
     let here = unread.filter(|(_, slice)| slice.namespace() == key.namespace());
-    // The Service with the longest name counts: `web-api-1` belongs to `web-api` rather than to `web`.
+    // Match an EndpointSlice to the Service with the longest name prefix: slice `web-api-1` belongs to `web-api` rather than to `web`.
     let eponym = |slice: &ObjectKey| endpoints::services_by_name(slice).filter(&exists).last();
     let mut alike = here.clone();
     let alike = alike.find(|(_, slice)| {

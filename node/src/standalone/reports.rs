@@ -42,7 +42,7 @@ impl Reports {
         let known = self.others.entry(from).or_default();
         for (ip, owner) in lease::parse(text) {
             known.insert(ip, (owner, now));
-            // A report has at most `MAX_REPORTED_ADDRESSES` IPs, so the member no longer reports the oldest entry.
+            // A member reports at most `MAX_REPORTED_ADDRESSES` in-use IPs at a time. If more are stored, the oldest is stale, so evict it.
             if known.len() > MAX_REPORTED_ADDRESSES
                 && let Some((&oldest, _)) = known.iter().min_by_key(|(_, (_, at))| *at)
             {

@@ -59,7 +59,7 @@ impl Acceptor {
         self.disk.yields()
     }
 
-    /// Whether an honest member can have reached this Paxos round.
+    /// Whether a received Paxos round is low enough to be genuine. A forged, huge round could exhaust the round counter.
     pub(super) fn is_plausible_round(&self, round: u64, now: Instant) -> bool {
         self.round_limit
             .permits(self.saved.promised.round, round, now)
@@ -74,7 +74,8 @@ impl Acceptor {
         }
     }
 
-    /// Promises a new Paxos ballot of this member. Only the increase up to the outbid round counts against the `RoundLimit`.
+    /// Promises a Paxos ballot that this member created. The limit on round increases is charged only for catching up with other members'
+    /// rounds, not for the final increment by one.
     pub(super) fn promise_own(&mut self, ballot: &Ballot, now: Instant) {
         let outbid = ballot.round.saturating_sub(1);
         self.round_limit

@@ -32,7 +32,7 @@ pub enum Event {
         /// The encoded message.
         bytes: Vec<u8>,
     },
-    /// The IP assignments from this node's allocator, which continued from the table of [`Action::Lead`].
+    /// The IP assignments that this node's allocator computed from the base table in [`Action::Lead`], to be proposed to the other members.
     Wanted {
         /// The Paxos ballot from `Action::Lead`. Results for an older ballot are ignored.
         ballot: Ballot,
@@ -62,8 +62,8 @@ pub enum Action {
     Persist(Arc<Saved>),
     /// Apply a newly agreed assignment table.
     Agreed(Arc<Table>),
-    /// This node assigns IPs under this Paxos ballot: rebase the allocator on the assignment table, decide, send [`Event::Wanted`]. Repeat
-    /// this whenever something changes, until another [`Action::Lead`] or [`Action::Follow`].
+    /// This node is now the Paxos leader. The caller must restart the IP allocator from the assignment table `base`, and send each new
+    /// result as [`Event::Wanted`], until another [`Action::Lead`] or [`Action::Follow`].
     Lead {
         /// The Paxos ballot to pass back in [`Event::Wanted`].
         ballot: Ballot,
@@ -72,7 +72,7 @@ pub enum Action {
     },
     /// This node is no longer the leader, and must stop assigning IPs.
     Follow,
-    /// The last [`Action::Persist`] takes so long that it counts as failed until it ends.
+    /// The disk write for the last [`Action::Persist`] has timed out. The disk counts as failed until the write finishes.
     Stalled,
     /// A member named a Paxos round that no honest member can have reached. Its message is ignored.
     Leapt {
@@ -92,7 +92,7 @@ pub enum Action {
     Manifests {
         /// The sending member.
         from: Name,
-        /// The digests, request or object list.
+        /// The manifest comparison message: digests, a request for an object list, or the list itself.
         message: ManifestMessage,
     },
     /// A message or an assignment table was invalid; for the log.

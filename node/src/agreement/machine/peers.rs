@@ -9,15 +9,15 @@ use crate::agreement::message::Status;
 use crate::agreement::table::{Ballot, Name, Version};
 use crate::agreement::timers::Timers;
 
-/// How far a new Paxos ballot may exceed the minimum required round in order to outbid a minority too. This saves honest members a second
-/// ballot, and gains a malicious member little.
+/// A new Paxos ballot must exceed the rounds that a majority promised. It also exceeds a minority's rounds that are at most this much
+/// higher, which avoids a second ballot but keeps a malicious member from exhausting the round counter.
 const MAX_OUTBID_ROUNDS: u64 = 1 << 16;
 
 #[derive(Debug)]
 pub(super) struct Peers {
     me: Name,
     view: View,
-    /// The Paxos leader: the elected member or, if that member cannot lead, the next by name that can.
+    /// The Paxos leader: the member elected to assign IPs or, if it is distrusted or cannot write to disk, the next eligible one by name.
     leader: Option<Name>,
     statuses: BTreeMap<Name, Status>,
     suspicions: Suspicions,
@@ -88,8 +88,8 @@ impl Peers {
         self.leader.as_ref().filter(|leader| **leader != self.me)
     }
 
-    /// Determines the leader: the elected member, or the next one that can lead; if none can, still the elected one. `yields`: this member
-    /// cannot write to disk. Returns whether the leader has changed.
+    /// Chooses the Paxos leader, and returns whether it changed. The member elected to assign IPs leads, unless it is unfit and another
+    /// member is fit. `yields`: this member is unfit, because it cannot write to disk.
     pub(super) fn elect(&mut self, yields: bool) -> bool {
         let can_lead = |name: &Name| {
             if *name == self.me {
@@ -111,7 +111,8 @@ impl Peers {
         has_changed
     }
 
-    /// Records from a valid status whether its sender can write to disk, and clears the sender's `RoundTooHigh` suspicion.
+    /// Records whether the member `from` reports a failing disk (`yields`). Because that report was valid, also stops distrusting the
+    /// member for an earlier, implausibly high Paxos round.
     pub(super) fn set_yields(&mut self, from: &Name, yields: bool, now: Instant) {
         self.suspicions.clear(Suspicion::RoundTooHigh, from);
         if yields {
@@ -210,8 +211,8 @@ impl Peers {
         self.others().any(above) && !self.is_majority(1 + left)
     }
 
-    /// The Paxos round that the next ballot must exceed so that this member, which promised the round `own`, and enough others can promise
-    /// it. A round that only a minority promised is exceeded if it is close.
+    /// The Paxos round that a new ballot must exceed to win a majority, given that this member promised round `own`. Raised to cover the
+    /// remaining members' promises if those are at most `MAX_OUTBID_ROUNDS` higher.
     pub(super) fn round_to_outbid(&self, own: u64) -> u64 {
         let promised = |name: &Name| self.statuses.get(name).map_or(0, |s| s.promised.round);
         let mut rounds: Vec<u64> = self.trusted_others().map(promised).collect();

@@ -21,7 +21,7 @@ enum Role {
 #[derive(Debug)]
 struct Term {
     ballot: Ballot,
-    /// The assignment table that the allocator continued from.
+    /// The version of the assignment table from which the IP allocator started when this node became the Paxos leader.
     base: Version,
     /// The number of the last proposal under this Paxos ballot, 0 before the first.
     number: u64,
@@ -74,7 +74,8 @@ impl Proposer {
 
     /// Begins to collect promises for a Paxos ballot above the round `outbid`.
     pub(super) fn prepare(&mut self, me: &Name, outbid: u64) -> Option<&Ballot> {
-        // Members would reject a Paxos round of `MAX_ROUND` or more. The state on disk is checked at start, so this cannot happen.
+        // Members reject Paxos rounds of `MAX_ROUND` or more. This check is defensive: a state file with such a round is refused at
+        // startup.
         self.role = if outbid >= MAX_ROUND - 1 {
             Role::Follower
         } else {
@@ -120,8 +121,8 @@ impl Proposer {
             return None;
         }
         let assignments = term.wanted.take()?;
-        // A base assignment table that is not known to be agreed is proposed again even if nothing is to change: some member may already
-        // have applied it.
+        // A new Paxos leader must propose the assignment table that it inherited, even unchanged, unless that table is known to be agreed:
+        // some member may already have applied it.
         let settled = term.number > 0 || term.base == saved.agreed.version;
         if settled && saved.agreed.assignments == assignments {
             return None;

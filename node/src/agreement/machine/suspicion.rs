@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::agreement::table::Name;
 use crate::agreement::timers::Timers;
 
-/// How many status intervals a member stays distrusted unless the cause recurs.
+/// How long a member stays distrusted as Paxos leader or table source after its last fault, in periods of the Paxos status message.
 const TTL_DIGESTS: u32 = 20;
 
 /// A reason to distrust a member as Paxos leader or as a source of assignment tables.

@@ -71,7 +71,7 @@ pub struct NodeStatus {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct AgentStatus {
-    /// Not deserialised here: readers parse the same JSON again as a [`NodeStatus`].
+    /// The node status fields of the stable API. Skipped when deserialising: readers parse the response a second time as a [`NodeStatus`].
     #[serde(flatten, skip_deserializing)]
     pub(crate) node: NodeStatus,
     /// Whether a VIP's new owner can forward existing TCP connections back to this node.
@@ -94,7 +94,7 @@ pub struct AgentStatus {
     pub knows_server: bool,
 }
 
-/// The default `kept_connections` for an older agent, through which no connections pass once its VIPs have moved.
+/// The default `kept_connections` for an older agent that omits the field. Such an agent carries no connections to its former VIPs.
 fn none_kept() -> Option<usize> {
     Some(0)
 }
@@ -290,7 +290,7 @@ pub struct AddressStatus {
 }
 
 impl AddressStatus {
-    /// Whether the VIP is a node or API server IP that a pool lends to Services, and so needs no announcement.
+    /// Whether the VIP is an existing node or API server IP that a pool offers to Services, and so needs no announcement.
     #[doc(hidden)]
     pub fn is_lent(&self) -> bool {
         self.reason == Reason::Programmed

@@ -360,12 +360,12 @@ impl Reporter {
     }
 }
 
-/// Whether the Service has a problem that this node must report. `reports_for_cluster`: this node is the leader, so it also reports cluster-wide
-/// problems. Problems that the controller reports are excluded.
+/// Whether this node must emit a Warning event for the Service. `reports_for_cluster`: this node is the leader, so it also reports
+/// cluster-wide problems. Problems that the controller reports are excluded.
 fn has_fault(entry: &Entry, reports_for_cluster: bool) -> bool {
     let service = &entry.status;
     match service.state {
-        // The VIP is announced, by a member whose heartbeats do not reach this node.
+        // `MemberUnheard` is no fault of the Service: its VIP is announced, by a node whose heartbeats do not reach this one.
         ServiceState::Pending if service.reason == Reason::MemberUnheard => false,
         ServiceState::Pending => {
             let balanced = service.service_type == Some(ServiceType::LoadBalancer);

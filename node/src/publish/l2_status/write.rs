@@ -274,7 +274,8 @@ impl<O: Objects> Reconciler<O> {
     /// Lists this node's ServiceL2Status or ServiceBGPStatus objects, including those written before a restart.
     async fn list(&self) -> Result<OwnObjects, Error> {
         let found = self.objects.list(Some(&self.node)).await?;
-        // Two long node names may map to the same label value.
+        // The list was selected by node label, which two long node names may share, so also check the full node name in each object's
+        // status.
         let is_own = |object: &ListedObject| match &object.shown {
             Some((node, _)) => node.is_empty() || *node == self.node,
             None => true,
