@@ -115,8 +115,8 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
 }
 
 async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
-    // Without the default socket, `status::node` may fail with a hint at `ferrolb control-plane`. For `ferrolb check`, a missing socket
-    // only means that no agent runs.
+    // Check for the default agent socket first: if it is missing, no agent runs, and the error of `status::node` might wrongly suggest
+    // `ferrolb control-plane`.
     let path = args.target.socket.clone();
     let asked = match path.symlink_metadata() {
         Err(source) if args.target.has_usual_socket() => Err(Error::NoNode { path, source }),
@@ -124,12 +124,12 @@ async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
     };
     let (node, of_agent) = (asked.as_ref().ok(), agent::check(&asked));
     let running = || Proxy::from_str(&node?.proxy, false).ok();
-    // An agent that cannot be queried may use either datapath.
+    // If the local agent exists but cannot be queried, its datapath (IPVS or nftables) is unknown, so check as for `--proxy auto`.
     let unknown = of_agent.first().map(|_| Proxy::Auto);
     let proxy = args.proxy.or_else(running).or(unknown);
     let proxy = proxy.unwrap_or(Proxy::Ipvs);
     let (mut steps, choice) = host(proxy).await;
-    // A running proxy counts the packets that the firewall really drops, so the default-deny warning is not needed.
+    // Drop the warning about a default-deny firewall while ferrolb's proxy runs, because the proxy reports actual packet drops.
     steps.retain(|step| {
         step.title != FIREWALL || running().is_none_or(|running| running == Proxy::None)
     });
@@ -205,7 +205,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) 
     (steps, choice)
 }
 
-/// The check step for the result of a kernel query. A missing capability is not a fault here, because another step reports it.
+/// Converts a kernel query's result to a line of `ferrolb check`. A missing Linux capability is no fault here: it has its own check.
 fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),

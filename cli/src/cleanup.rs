@@ -106,7 +106,7 @@ async fn remove_except_ipvs(config: LinuxConfig) -> Result<String, String> {
     }
 }
 
-/// Removes all of ferrolb's kernel state. Returns a line about the sysctls that stay, or the errors.
+/// Removes all of ferrolb's kernel state. Returns a message about the forwarding sysctls that stay enabled, or the errors.
 async fn remove(config: &LinuxConfig) -> Result<String, String> {
     let had_settings = has_settings(&config.state_dir);
     let errors = cleanup(config.clone()).await;

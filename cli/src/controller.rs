@@ -231,7 +231,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
                     term = candidate.elected() => Some(term),
                 };
                 let Some(term) = term else {
-                    // The candidate may have acquired the Lease without having read the response.
+                    // Release the leader election Lease on shutdown: a cancelled request may have acquired it before the response was read.
                     candidate.resign().await;
                     return Ok(());
                 };
@@ -245,7 +245,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             writer: &writer,
             term: term.clone(),
         };
-        // This task ends with the leadership term, when the receiver is dropped.
+        // The task that polls for objects in the wrong namespace stops when `unused` is dropped, at the end of the leadership term.
         let (tell, unused) = watch::channel(Vec::new());
         let (client, namespace) = (&connection.client, &args.cluster.namespace);
         tokio::spawn(unused::follow(client.clone(), namespace.clone(), tell));
@@ -319,7 +319,7 @@ async fn report_slow_start(problems: ProblemSlot) -> std::convert::Infallible {
     std::future::pending().await
 }
 
-/// Runs `serve` whenever the controller is not on standby, and cancels it when the controller's `Duty` changes.
+/// Runs `serve` while this controller may assign IPs, and cancels it when the controller's `Duty` (which Services it handles) changes.
 async fn serve_while_active(
     standby: Option<&mut Standby>,
     serve: impl AsyncFn(Duty),

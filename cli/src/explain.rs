@@ -108,7 +108,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
         of_node(args, &wanted)?
     };
     if args.output == Output::Table {
-        // Every Service has an idle timeout, so that step rarely explains anything.
+        // Hide the TCP idle timeout in the default output: every Service has one, so it rarely explains a fault.
         explanation.steps.retain(|step| step.title != titles::IDLE);
         // IP forwarding may be off on purpose, so its step is shown only if connections are lost.
         let steps = &mut explanation.steps;

@@ -20,7 +20,7 @@ fn cell(text: &str) -> String {
     words.join(" ").replace('|', "\\|")
 }
 
-/// A row for each field that has a description, and for those inside it.
+/// Renders a Markdown table row for each field of a CRD schema that has a description, including nested fields.
 fn fields(path: &str, schema: &Value) -> String {
     let all = schema["properties"].as_object().into_iter().flatten();
     let rows = all.filter_map(|(name, field)| {

@@ -25,12 +25,12 @@ use cure::{MARK_MASK, ROUTER, marking, rules};
 /// The title of the return path check.
 pub(crate) const TITLE: &str = "replies leave where requests arrive";
 
-/// How a policy routing rule can match the replies.
+/// How a policy routing rule can match the replies from a VIP to its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Selector {
     /// Replies are routed with the VIP as their source IP.
     Source,
-    /// The administrator can give replies this firewall mark.
+    /// An `ip rule` can match a VIP's replies by this firewall mark, if the administrator sets the mark on them.
     Mark(u32),
     /// Replies can be matched only by client IP, because the firewall marks may belong to another proxy.
     Destination,
@@ -41,12 +41,12 @@ enum Selector {
 struct Lookup {
     address: IpAddr,
     client: IpAddr,
-    /// `client` is a placeholder for any client behind a router.
+    /// Whether the client IP in this route lookup is only a placeholder for any client behind a router.
     is_anybody: bool,
     selector: Selector,
-    /// The route of the reply.
+    /// The kernel's route for replies from the VIP to the client.
     route: Option<Route>,
-    /// The route to the client for packets that the policy routing rule does not match.
+    /// The ordinary route to the client, without the source IP or firewall mark by which policy routing matches a VIP's replies.
     plain_route: Option<Route>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct ReplyPath {
 }
 
 impl ReplyPath {
-    /// The finding, followed by the fix if there is one.
+    /// A message about the route of a VIP's replies, followed by the fix if there is one.
     pub(crate) fn says(&self) -> String {
         match &self.cure {
             Some(cure) => format!("{}. {cure}", self.finding),
@@ -108,7 +108,8 @@ pub(crate) fn of(
 }
 
 fn selector_without_marks(address: IpAddr) -> io::Result<Selector> {
-    // A proxy that does not make the VIP local rewrites the reply's source IP after the last route lookup.
+    // `ip rule from VIP` matches replies only if the VIP is local, as with IPVS, and `snat_reroute` is on. Otherwise a reply gets the VIP
+    // as its source IP only after its last route lookup.
     let reroute = std::fs::read_to_string("/proc/sys/net/ipv4/vs/snat_reroute");
     let is_by_source = route::get(address, None)?.is_some_and(|route| route.is_local)
         && reroute.map_or(true, |value| value.trim() != "0");
@@ -217,7 +218,7 @@ fn advise(host: &HostSnapshot, arrivals: &[&Link], lookup: &Lookup) -> ReplyPath
     let exit = host.get(route.interface);
     let name = exit.map_or("another interface", |link| &link.name);
     if exit.is_some_and(is_same_lan) {
-        // The rule that sets the firewall mark may be in any of the administrator's nftables tables, so it is not verified.
+        // A reply route that needs a firewall mark is reported as unknown: any nftables table could set the mark, and none is checked.
         return match lookup.selector {
             Selector::Mark(mark) if needs_mark => well(
                 Mark::Unknown,

@@ -13,7 +13,7 @@ pub(crate) enum Mark {
     Fault,
     /// Action is needed, but nothing is blocked.
     Warning,
-    /// An earlier step failed, or the information is unavailable.
+    /// The check has no result, because an earlier check failed or the information is unavailable.
     Unknown,
 }
 
@@ -22,11 +22,11 @@ pub(crate) enum Mark {
 pub(crate) struct CheckStep {
     pub(crate) title: &'static str,
     pub(crate) mark: Mark,
-    /// The evidence, or the fault and what to do.
+    /// The check's message: what was found if it passed, otherwise the fault and its fix.
     pub(crate) says: String,
 }
 
-/// A step with `mark` if `says` has a message, and a passing step otherwise.
+/// Builds a diagnostic step: with the result `mark` if `says` has a problem message, otherwise passing.
 pub(crate) fn step(title: &'static str, mark: Mark, says: Option<String>) -> CheckStep {
     CheckStep {
         title,

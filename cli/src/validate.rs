@@ -58,7 +58,7 @@ pub(crate) struct ValidateArgs {
 /// The result of validating the manifests.
 #[derive(Debug, Serialize)]
 struct Report {
-    /// How many objects are read and valid, perhaps except for single fields.
+    /// The number of objects decoded from the manifests, including objects with individual invalid fields.
     objects: usize,
     problems: Vec<Problem>,
     /// Findings that may be harmless, and do not affect the exit code.
@@ -127,7 +127,7 @@ fn report(batch: Batch, mut notes: Vec<Problem>) -> Report {
     };
     if batch.changes.iter().any(is_pool) {
         let origins: BTreeMap<_, _> = batch.origins.into_iter().collect();
-        // The manifests may be for a cluster, which knows the labels of its namespaces.
+        // Validate as for a cluster, to avoid warnings about missing Namespace objects: a cluster would supply their labels.
         let mut state = State::new(Settings {
             pool_namespace: Some(METALLB_NAMESPACE.to_owned()),
             ..Settings::default()
@@ -159,7 +159,7 @@ fn report(batch: Batch, mut notes: Vec<Problem>) -> Report {
         (file.to_owned(), line.parse::<usize>().ok())
     });
     for problem in &mut problems {
-        // Validation has no previous state to keep.
+        // Do not report that an invalid object's previous version stays in effect: `ferrolb validate` has no previous version.
         if problem.consequence == Consequence::Kept {
             problem.consequence = Consequence::Nothing;
         }

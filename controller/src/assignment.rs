@@ -23,17 +23,17 @@ pub struct Assignment {
     /// Load-balancer addresses, at most one per family.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// The pool that `addresses` come from.
+    /// The pool that the Service's load-balancer IPs come from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<SmolStr>,
     /// A hash of the Service's sharing key and ports when its VIPs were assigned ([`crate::pool::sharing::Terms::fingerprint`]); 0 without
     /// VIPs. If two Services clash on a shared VIP, the one whose hash has changed must move.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub terms: u64,
-    /// The Service's position in the arrival order, which decides external IP and node port conflicts. See [`Service::arrival`].
+    /// The Service's sequence number; the lowest wins an external IP or node port conflict. See [`Service::arrival`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arrival: Option<NonZeroU32>,
-    /// The node ports that differ from the Service's manifest. They are stored and sent in a separate row of the assignment table.
+    /// The node ports that were allocated or refused, and so differ from the Service's manifest. They are serialised separately.
     #[serde(skip)]
     pub node_ports: Vec<NodePort>,
 }
@@ -52,15 +52,15 @@ pub struct NodePort {
 }
 
 impl NodePort {
-    /// Whether this entry has the number and protocol of `port`.
+    /// Whether this node port belongs to the Service port `port`, by port number and protocol.
     pub fn is_of(&self, port: &ServicePort) -> bool {
         (self.port, self.protocol) == (port.port, port.protocol)
     }
 }
 
 impl Assignment {
-    /// The pool that an adopted assignment came from. A tenant can forge the pool annotation, so the ranges that the pools `had` before
-    /// startup take precedence.
+    /// The pool of VIPs that were assigned before startup. Looks them up in `had`, the pools' previous ranges, and only then trusts the
+    /// Service's pool annotation, which a tenant can forge.
     pub(crate) fn origin(&self, had: &[(AddressRange, String)]) -> Option<SmolStr> {
         let has = |range: &AddressRange| self.addresses.iter().any(|ip| range.contains(*ip));
         let known = had
@@ -104,7 +104,7 @@ pub fn overlay(service: &Service, assignment: Option<&Assignment>, class: Option
         view.cluster_ips = a.cluster_ips.clone();
         view.arrival = a.arrival;
         for (i, port) in service.ports.iter().enumerate() {
-            // The manifest may have changed since the assignment was made.
+            // Ignore a stored node port if the Service's `nodePort` or type was edited so that it no longer applies.
             let applies = |entry: &&NodePort| match port.node_port {
                 Some(_) => entry.number.is_none(),
                 None => service.service_type == ServiceType::NodePort,

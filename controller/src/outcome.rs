@@ -36,7 +36,7 @@ impl Outcome {
         }
     }
 
-    /// Appends `text`, which describes the Service's state until the cause is fixed.
+    /// Appends `text` to an allocation failure's message, to describe the Service's state until the cause is fixed.
     pub(crate) fn until_then(mut self, text: &str) -> Self {
         self.message.extend([UNTIL, text]);
         self

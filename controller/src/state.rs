@@ -99,8 +99,8 @@ pub struct State {
     /// VIPs that a Service keeps even though a LAN host was found using them.
     established: BTreeSet<IpAddr>,
     keep_absent: bool,
-    /// Services whose deletion was observed, tracked while other absent Services keep their assignments (`keep_absent`, or an unreadable
-    /// file).
+    /// Services that this node saw being deleted. Their IPs are released even while Services that are merely missing from the manifests
+    /// keep theirs.
     removed: BTreeSet<ObjectKey>,
     /// Services that are missing from this node's manifests, but that a majority of agents may still have.
     elsewhere: BTreeSet<ObjectKey>,
@@ -264,10 +264,10 @@ impl State {
             service.map_or(&[], |s| &s.cluster_ips)
         }
         let in_pool = |ip: &IpAddr| self.pools.containing(*ip).is_some();
-        // The Service may now list fewer external IPs, or have a different sharing key or ports.
+        // Retry pending Services if the changed Service had an external IP in a pool: that IP may now be free or shareable.
         self.dirty.waiting |= external(old).iter().any(in_pool);
         let (before, after) = (cluster(old), cluster(new));
-        // Only API server ClusterIPs need this check: standalone mode does not assign ClusterIPs from a pool.
+        // A ClusterIP in a pool cannot be a VIP, so a change affects all Services. Only an API server assigns such ClusterIPs.
         if before != after && self.settings.service_cidrs.is_empty() {
             self.dirty.all |= before.iter().chain(after).any(in_pool);
         }
@@ -321,7 +321,7 @@ impl State {
     /// Updates the IPs of a changed Pod. Returns whether a pool is affected.
     fn pod_moved(&mut self, old: Option<&Pod>, new: Option<&Pod>) -> bool {
         let places = self.ownership.set_pod(old, new);
-        // A Service may be requesting one of the Pod's IPs.
+        // Retry pending Services, because one may be requesting an IP that the changed Pod has or had.
         self.dirty.waiting |= !places.is_empty();
         self.pods_moved(&places)
     }
@@ -337,7 +337,7 @@ impl State {
         self.dirty.waiting |= places
             .iter()
             .any(|p| self.pools.overlaps(p) || waited_for(p));
-        // A pool's warning names the pod CIDR instead of each pod in it.
+        // Ignore pod IPs inside a pod CIDR: the warning about a pool's conflicting IPs names the CIDR, so they do not change it.
         let is_named = |place: &&Place| match place {
             Place::Address(ip) => self.ownership.pod_range(*ip).is_none(),
             Place::Range(_) => true,
@@ -348,7 +348,7 @@ impl State {
 
     /// Marks Services as dirty after the nodes or hosts that use the IPs in `places` changed. Returns whether a pool is affected.
     fn owners_moved(&mut self, places: &[Place]) -> bool {
-        // A Service may be requesting one of these IPs, as its VIP or ClusterIP.
+        // Retry pending Services, because one may be requesting an IP in `places` as its VIP or ClusterIP.
         self.dirty.waiting |= !places.is_empty();
         let concerned = places.iter().any(|place| self.pools.overlaps(place));
         self.dirty.all |= concerned;
@@ -358,7 +358,7 @@ impl State {
     fn renew_pools(&mut self) {
         let definitions: Vec<Definition> = self.definitions.iter().cloned().collect();
         let (pools, mut problems) = self.pools.renew(&definitions);
-        // Services keep VIPs outside the pools while a pool is rejected, so a change in rejections affects them too.
+        // Revisit all Services if the pools or their errors changed: a Service may keep a VIP outside the pools while a pool is rejected.
         self.dirty.all |= pools != self.pools || problems != self.refusals();
         self.refused = problems.len();
         problems.extend(warning::owned_addresses(&pools, &self.ownership));
@@ -455,7 +455,7 @@ impl State {
         self.removed.clear();
     }
 
-    /// Ends `keep_absent`: the next allocation pass releases the IPs of Services that are missing from this node's manifests.
+    /// Ends the grace period for Services that are missing from this node's manifests: the next allocation pass releases their IPs.
     pub fn free_absent(&mut self, assignments: &Assignments) {
         self.keep_absent = false;
         self.removed.clear();

@@ -39,7 +39,7 @@ struct Flag {
     format: ValueFormat,
     /// The placeholder for the value in `--help`.
     value: Option<String>,
-    /// A flag without a help text is hidden.
+    /// The kube-proxy flag's description in `--help`. `None` hides the flag.
     help: Option<String>,
 }
 

@@ -16,8 +16,8 @@ use crate::steps::{CheckStep, Mark};
 /// A VIP or node IP, and the interfaces on which its requests arrive.
 type Arrival<'a> = (IpAddr, Vec<&'a Link>);
 
-/// Checks the reply path of the Service IPs in the local agent's status. Without an agent no pool is known, so the
-/// machine's own IPs stand in for their subnets, with the `planned` datapath.
+/// Checks that replies from the local agent's VIPs leave on the ingress interface. If no agent runs, the VIPs are unknown, so checks this
+/// machine's own IPs instead, assuming the `planned` datapath.
 pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> CheckStep {
     let datapath = node.map_or(planned, |node| datapath_named(&node.proxy));
     let step = |mark, says| CheckStep {

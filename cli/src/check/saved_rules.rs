@@ -13,7 +13,7 @@ const SAVED: [&str; 5] = [
     "nftables.d",
 ];
 
-/// A warning, if a file in `etc` holds one of ferrolb's `netdev` tables.
+/// Warns if an nftables ruleset saved under `etc` includes one of ferrolb's `netdev` tables, which can make it fail to load at boot.
 pub(super) fn check(etc: &Path) -> Option<CheckStep> {
     let files = |path: PathBuf| match path.read_dir() {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),

@@ -9,8 +9,8 @@ use crate::error::Error;
 
 const OPTION: &str = "--static-pod";
 
-/// The pod as YAML. `words` are the arguments of this process. `credentials` is a directory, because its files may be created or
-/// replaced after the pod has started.
+/// Renders the static pod for `ferrolb control-plane` as YAML. `words` are the arguments of this process. `credentials` is a directory,
+/// because its files may be created or replaced after the pod has started.
 pub(super) fn manifest(
     config: &ControlPlaneConfig,
     credentials: Option<&Path>,
@@ -22,7 +22,7 @@ pub(super) fn manifest(
         match word.split_once('=') {
             None if word == OPTION => _ = words.next(),
             Some((OPTION, _)) => {}
-            // The kubelet would expand `$(NAME)`.
+            // Escape `$`, because the kubelet expands `$(NAME)` in container arguments.
             _ => args.push(word.replace('$', "$$")),
         }
     }

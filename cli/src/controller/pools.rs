@@ -50,7 +50,7 @@ pub(super) async fn apply(client: Client, namespace: String, pools: Pools, probl
             sync(&client, &namespace, "L2Advertisement", &advertisements).await
         };
         let error = match synced.await {
-            // Without the CRDs, there is nothing to delete either.
+            // A 404 means that the CRDs are missing. If `--pools` is empty too, there is no pool to create or delete.
             Err(kube::Error::Api(status)) if status.code == 404 && addresses.is_empty() => return,
             Err(error) => error,
             Ok(_) => return,

@@ -56,7 +56,7 @@ impl Standby {
         }
     }
 
-    /// Waits until the controller's `Duty` is known and differs from `current`. MetalLB's Deployment is scaled up before its pod exists.
+    /// Waits until the controller's `Duty` (which Services it assigns IPs to) is known and differs from `current`.
     pub(super) async fn next(&mut self, current: Option<Duty>) -> Duty {
         loop {
             if let Some(duty) = self.duty().filter(|duty| Some(*duty) != current) {

@@ -1,4 +1,4 @@
-//! The connections that still pass through a drained node, because the new owners of its VIPs hand them back.
+//! Counts the established connections that still pass through a drained node, because the new owners of its VIPs forward them to it.
 
 use std::time::{Duration, Instant};
 

@@ -19,7 +19,7 @@ use crate::steps::{CheckStep, Mark};
 /// The longest text that is taken from an agent's `ferrolb explain` output, in characters.
 const MAX_TEXT_CHARS: usize = 1000;
 
-/// One node's result for the Service.
+/// One node's result of `ferrolb explain` for a Service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Answer {
     pub(super) node: String,
@@ -144,7 +144,7 @@ pub(super) fn command(
     client: Option<IpAddr>,
     port: Option<u16>,
 ) -> Vec<String> {
-    // The image contains only the ferrolb binary.
+    // Run the binary directly, because the agent's image has no shell.
     let usual = ["/ferrolb", "explain", "-o", "json", &service.to_string()].map(str::to_owned);
     let client = client.map(|client| format!("--client={client}"));
     let port = port.map(|port| format!("--client-port={port}"));
@@ -179,7 +179,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, QueryError> {
     // A node's proxy reports problems with its own kernel, firewall or ports.
     let problem = told.around.iter().find(|problem| problem.origin == "proxy");
     let problem = problem.map(|problem| problem.message.as_str());
-    // A Service without an address, for example, is not in the kernel either.
+    // A fault in an earlier diagnostic step, such as a missing VIP, also means that the Service is not programmed in the kernel.
     let before = steps().take_while(|step| step.title != IN_KERNEL);
     let before = before.filter(|step| step.title != SUCCEED);
     let fault = before.chain([kernel]).find(|step| step.mark == Mark::Fault);
@@ -207,7 +207,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, QueryError> {
     }
 }
 
-/// Copies the diagnostic step `title` from one node: the first node whose result comes earliest in `order`.
+/// Picks one node's result for the diagnostic step `title`, to show for the whole cluster. `order` ranks the results, preferred first.
 pub(super) fn quote(
     answers: &[Answer],
     title: &'static str,
@@ -226,9 +226,9 @@ pub(super) fn quote(
     })
 }
 
-/// The `quote` order for a step that must pass on every node.
+/// The ranking of per-node results for a check that must pass on every node: the worst result is shown.
 pub(super) const WORST_FIRST: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Good];
-/// The `quote` order for a step that needs to pass on only one node.
+/// The ranking of per-node results for a check that needs to pass on only one node: the best result is shown.
 pub(super) const BEST_FIRST: [Mark; 3] = [Mark::Good, Mark::Warning, Mark::Fault];
 
 /// Extracts the error message from ferrolb's stderr or log.

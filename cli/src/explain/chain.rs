@@ -1,4 +1,4 @@
-//! Builds the main steps of an explanation, and maps each status reason to the step that fails. Pure.
+//! Builds the main diagnostic steps of `ferrolb explain`, and maps each reason in a Service's status to the step that fails. Pure.
 
 use ferrolb_api::object::Kind;
 use ferrolb_api::problem::{Consequence, Part, Problem, Subject, kinds};
@@ -36,7 +36,7 @@ pub(super) fn add_election(explanation: &mut Explanation, step: CheckStep) {
     }
 }
 
-/// Adds the names of the Services that share an IP with `service` to the address step.
+/// Adds the names of the Services that share an IP with `service` to the `ferrolb explain` step that shows its IPs.
 pub(super) fn add_sharers<'a>(
     explanation: &mut Explanation,
     service: &ServiceStatus,
@@ -99,7 +99,7 @@ fn stage(reason: Reason, has_address: bool) -> Option<Stage> {
         | R::NoMajority
         | R::NoClusterIp => {
             if has_address {
-                // The Service keeps its previous IP.
+                // The Service keeps its previous IP, so the failing check is whether its new IP request was granted.
                 Stage::Granted
             } else {
                 Stage::Address
@@ -188,7 +188,7 @@ pub(super) fn explain(
                 (Mark::Fault, kernel.says.clone())
             }
             Some(fault) if fault == stage => (Mark::Fault, service.message.clone()),
-            // Missing endpoints or a denied request do not block the later stages.
+            // Show the checks after a fault as unknown, unless the fault is only missing endpoints or a denied IP request.
             Some(fault) if fault < stage && fault < Stage::Endpoints => {
                 (Mark::Unknown, String::new())
             }
@@ -217,8 +217,8 @@ pub(super) fn explain(
     }
 }
 
-/// Whether a refused Service request could be missing from the Service's status, which names only the first fault and needs the agents'
-/// Leases.
+/// Whether `service` may have a denied IP request that its status does not show. A pending Service shows only its first fault, and denials
+/// may be unknown if the Leases could not be listed.
 fn may_hide_refusal(service: &ServiceStatus, problems: &[Problem]) -> bool {
     let lacks_leases = |problem: &Problem| problem.consequence == Consequence::UnknownAgents;
     service.state == ServiceState::Pending || problems.iter().any(lacks_leases)

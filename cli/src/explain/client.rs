@@ -20,7 +20,7 @@ use crate::reply_path::{self, ReplyPath};
 use crate::steps::{CheckStep, Mark};
 
 const SOURCE_RANGES_TITLE: &str = "it admits the client";
-/// The check results that outrank a good result for another IP or node, the worst first.
+/// The results of a check that did not pass, the worst first. When several IPs or nodes are checked, the worst result is shown.
 const NON_PASSING_MARKS: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Unknown];
 
 /// Prepends the source range check for `client` to the routing steps in `ways`. Pure.
@@ -141,7 +141,7 @@ async fn check_routes(
             None => None,
         };
         let replies = match &taken {
-            // The `rp_filter` step already shows the fix.
+            // Skip the reply path if `rp_filter` drops the client's requests: the `rp_filter` check already shows the fix.
             Some(taken) if taken.mark == Mark::Fault => replies(
                 Mark::Unknown,
                 "not checked, because the requests are dropped".to_owned(),

@@ -1,4 +1,4 @@
-//! The election step: each node's role in announcing a Service's VIPs. Pure.
+//! The `ferrolb explain` step about the VIP owner election: each node's role in announcing a Service's VIPs. Pure.
 
 use std::collections::BTreeMap;
 

@@ -29,7 +29,8 @@ pub(super) fn of_node(service: &ServiceStatus) -> Option<CheckStep> {
     })
 }
 
-/// Quotes the best externalIPs result among the nodes. A node that has the IP on an interface may be the only one to know.
+/// Reports who answers ARP or NDP for a Service's externalIPs. Uses the best per-node result, because only the node that has such an IP on
+/// an interface may know that it answers.
 pub(super) fn of_cluster(answers: &[Answer], service: &ServiceStatus) -> Option<CheckStep> {
     quote(answers, EXTERNAL_IPS, BEST_FIRST).or_else(|| of_node(service))
 }

@@ -1,4 +1,4 @@
-//! The kernel step: summarises whether a Service is programmed on one node, or on all nodes of a cluster. Pure.
+//! The `ferrolb explain` step that shows whether a Service is programmed in the kernel of one node, or of all nodes. Pure.
 
 #[cfg(test)]
 mod tests;
@@ -80,7 +80,7 @@ pub(super) fn of_cluster(answers: &[Answer]) -> CheckStep {
     let more = causes.len().saturating_sub(MAX_CAUSES);
     let more = (more > 0).then(|| format!("`-o json` shows {more} more causes"));
     let named = causes.iter().take(MAX_CAUSES).map(sentence);
-    // A failed step is shown without its title, so the causes come first and the count of good nodes last.
+    // A failed check is printed without its title, so its message must start with the causes. The count of healthy nodes goes last.
     let (count, rest) = match mark {
         Mark::Good | Mark::Unknown => (count, None),
         _ => (

@@ -106,7 +106,7 @@ async fn take_over(args: &ApplyArgs) -> Result<(), Error> {
             .and_then(|record| record.datapath(&node.name));
         let recorded = recorded.filter(|_| args.proxy.is_none() && installed == Proxy::Auto);
         let mode = recorded.unwrap_or(proxy.mode());
-        // Retry on faults: an agent that has just changed its role is briefly unreachable for the other members.
+        // Retry the node's preflight check: an agent that a migration has just reconfigured is briefly unreachable for the other agents.
         match within(ABSENCE_TIMEOUT, async || {
             cluster.preflight(&node.name, mode).await
         })

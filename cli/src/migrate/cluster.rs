@@ -81,9 +81,9 @@ impl<'a> Cluster<'a> {
         for change in &step.changes {
             self.patch(change).await?;
         }
-        // Controllers and agents learn of Nodes and of workloads by separate watches, so the next change must not follow at once.
+        // Pause between patches: Nodes and workloads have separate watches, so quick changes could be observed out of order.
         tokio::time::sleep(POLL_INTERVAL).await;
-        // A DaemonSet whose pod template is restored restarts its pods one after the other.
+        // Multiply the timeout by the node count if a DaemonSet may roll out, because it restarts its pods one at a time.
         let turns = match &step.goal {
             Goal::Workloads(all)
                 if step.rollback.is_none() && all.iter().any(|w| w.kind == "DaemonSet") =>
@@ -172,7 +172,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Inspects a node, including its support for a datapath. Fails on a fault that forbids a takeover.
+    /// Inspects a node, including its support for a datapath. Fails on a fault that forbids migrating the node to ferrolb.
     pub(super) async fn preflight(
         &self,
         node: &str,
@@ -298,8 +298,8 @@ impl<'a> Cluster<'a> {
                 for node in self.present_nodes() {
                     unannounced.push(self.announcer(*side, node).await?.unannounced);
                 }
-                // Fail only if every node reports an unannounced Service: a node that may announce nothing cannot tell whether an address
-                // is unannounced on purpose.
+                // Fail only if every node reports an unannounced Service: a node that is not allowed to announce VIPs cannot tell whether a
+                // VIP is unannounced on purpose.
                 let by_all = unannounced.into_iter().min().flatten();
                 by_all
                     .filter(|_| *side == Side::Ferrolb)
@@ -328,7 +328,7 @@ impl<'a> Cluster<'a> {
                 object.map_err(|error| refusal(&error, &format!("get {before}")).to_string())?;
             let now = workload::read(before.kind, &object)
                 .ok_or(format!("{before} runs a different binary now"))?;
-            // After an uninstall, a missing agent does not mean that its node is down.
+            // Do not wait for DaemonSet pods on nodes that seem down because their agent is silent, unless the agents are uninstalled.
             let excused = if now.kind == "DaemonSet" && self.has_agents {
                 self.absent.len() as u64
             } else {

@@ -75,7 +75,7 @@ async fn finish(args: &FinishArgs) -> Result<(), Error> {
         return plan.steps.iter().try_for_each(|step| say(&step.command()));
     }
     if let Err(error) = approve(args, &connection, &plan).await {
-        // An unused backup would leave Secrets on disk, and block the next run's `--backup`.
+        // The removal was cancelled, so delete its backup file: it contains Secrets, and would block a rerun with the same `--backup`.
         if std::fs::remove_file(path).is_ok() {
             say(&format!("# Deleted the unused backup {file}"))?;
         }

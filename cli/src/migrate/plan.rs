@@ -17,7 +17,7 @@ use crate::survey::workload::{
 /// Annotations that save a workload's settings for `migrate undo`.
 const SAVED_STRATEGY: &str = "ferrolb.io/update-strategy";
 const SAVED_REPLICAS: &str = "ferrolb.io/replicas";
-/// kube-proxy's entry in kubeadm's ClusterConfiguration when enabled. `ADDON_OFF` has the disabled forms of kubeadm and `migrate check`.
+/// The text in kubeadm's ClusterConfiguration that leaves the kube-proxy add-on enabled.
 const ADDON_ON: &str = "\nproxy: {}\n";
 const ADDON_OFF: [&str; 2] = [
     "\nproxy:\n  disabled: true\n",
@@ -115,7 +115,8 @@ pub(super) fn plan(
     let mut parts = Vec::new();
     if !kube_proxy.is_empty() && (replaces_proxy || to == Side::Others) {
         let mut steps = by_node(survey, to, &kube_proxy, KUBE_PROXY_LABEL, Goal::Proxy);
-        // Change kubeadm's configuration before the last step, which marks the DaemonSet as migrated: a later run would skip the change.
+        // Change kubeadm's configuration before the last step marks kube-proxy's DaemonSet as migrated. Otherwise a run that resumes after
+        // an interruption would skip the change.
         steps.splice(steps.len() - 1..steps.len() - 1, kubeadm(survey, to));
         parts.push(steps);
     }
@@ -144,7 +145,7 @@ pub(super) fn plan(
     parts.concat()
 }
 
-/// Whether the agents watch this workload, and so take over when it stops.
+/// Whether ferrolb's agents watch this MetalLB or kube-proxy workload, and so take over its work when it stops.
 fn is_replaceable(workload: &Workload, survey: &Survey, class: Option<&str>) -> bool {
     match workload.program {
         Program::KubeProxy => {
@@ -196,7 +197,7 @@ fn placement(workload: &Workload, label: &str, is_required: bool) -> Value {
         let required = is_required.then(|| json!({"nodeSelectorTerms": [term]}));
         affinity["nodeAffinity"][REQUIRED_AFFINITY] = required.into();
     }
-    // An empty object would change the template, and so restart the pods.
+    // Leave no empty `affinity` object behind: it would change the pod template, and so restart the pods.
     remove_emptied(&mut affinity);
     let selector = json!({STOPPED_LABEL: null, label: flag(is_required && has_own)});
     json!({"spec": {"nodeSelector": selector, "affinity": affinity}})
@@ -327,7 +328,8 @@ fn with_bgp(survey: &Survey, to: Side, sets: &[Workload]) -> Vec<Step> {
         }
         steps.push(announce(to, sets));
     } else if !sets.iter().any(Workload::is_restricted) {
-        // Announce only after the first step, whose labels keep the agents from opening BGP sessions.
+        // Let ferrolb announce only after the first migration step has set the Node labels that keep its agents from opening BGP sessions
+        // while MetalLB has them.
         steps.insert(1, announce(to, sets));
     }
     steps

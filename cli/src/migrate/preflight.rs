@@ -1,4 +1,4 @@
-//! Evaluates the agents' reports and the survey before `migrate apply` changes anything. Pure.
+//! Evaluates the inspection results of the nodes and of the cluster before `migrate apply` changes anything. Pure.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ pub(super) fn finding(mark: Mark, says: String) -> CheckStep {
     step("the nodes are ready", mark, Some(says))
 }
 
-/// The faults that forbid a takeover, and the effects that the user should know before agreeing.
+/// The faults that forbid migrating to ferrolb, and the side effects that the user should know before confirming.
 pub(super) fn takeover(
     survey: &Survey,
     nodes: &Nodes,

@@ -21,7 +21,7 @@ use crate::survey::foreign::CLOUD_FINALIZER;
 use crate::survey::judge::STOP_SERVICE_LB;
 use crate::survey::workload::{METALLB, Program};
 
-/// The reports of the agents that responded, by node name.
+/// The output of `ferrolb migrate inspect` from each agent that responded, by node name.
 pub(super) type Nodes = BTreeMap<String, Inspection>;
 /// Changes to the `ferrolb-roles` ConfigMap. `None` removes a key.
 type Entries = BTreeMap<String, Option<String>>;
@@ -97,7 +97,7 @@ impl<'a> Planner<'a> {
         self.migration
     }
 
-    /// Returns the proxy role's holder for the `ferrolb-roles` ConfigMap, and a message if the current proxy stays for now.
+    /// Returns which service proxy to record in the `ferrolb-roles` ConfigMap, and an explanation if the current proxy stays for now.
     fn proxy_holder(&self, proxy: Proxy, has_daemon_set: bool) -> (Option<Holder>, Option<String>) {
         let stays = |holder, why: &str| {
             (

@@ -6,7 +6,7 @@ use ferrolb_host::Link;
 use ferrolb_host::route::Route;
 use ipnet::IpNet;
 
-/// A placeholder for the router's IP. This host's gateways do not reveal it, because they may be other nodes.
+/// A placeholder for the router's IP in suggested `ip route` commands. This host's gateways may be other nodes, so none is assumed.
 pub(super) const ROUTER: &str = "ROUTER";
 
 /// The base number of the suggested routing tables. The interface index is added, so that each interface has its own table.

@@ -159,7 +159,7 @@ fn show<S: Serialize>(
 
 /// Reads the agent's whole response.
 fn read(stream: UnixStream) -> std::io::Result<String> {
-    // Wait longer than the agent's own timeout.
+    // Wait longer than the agent's own timeout for building its status response.
     stream.set_read_timeout(Some(STATUS_TIMEOUT + Duration::from_secs(1)))?;
     let mut text = String::new();
     stream.take(MAX_STATUS_BYTES).read_to_string(&mut text)?;

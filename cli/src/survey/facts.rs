@@ -1,4 +1,4 @@
-//! The results of a cluster survey.
+//! The facts about a cluster that `ferrolb check` and `ferrolb migrate` read from the API server.
 
 use std::net::IpAddr;
 
@@ -131,7 +131,7 @@ pub(crate) struct Survey {
     pub(crate) rollback_warnings: Vec<String>,
 }
 
-/// The workloads of these programs, stopped ones too.
+/// The cluster's workloads that run one of `programs` (such as kube-proxy), including stopped workloads.
 pub(crate) fn workloads<'a>(
     survey: &'a Survey,
     programs: &'a [Program],
@@ -142,13 +142,13 @@ pub(crate) fn workloads<'a>(
         .filter(|w| programs.contains(&w.program))
 }
 
-/// The workloads of these programs that have pods.
+/// The cluster's workloads that run one of `programs` (such as kube-proxy) and have pods.
 pub(crate) fn running<'a>(survey: &'a Survey, programs: &[Program]) -> Vec<&'a Workload> {
     let runs = |w: &&Workload| w.pods > 0 && programs.contains(&w.program);
     survey.workloads.iter().filter(runs).collect()
 }
 
-/// The Services of a class whose load-balancer IPs a takeover changes.
+/// The Services of a `loadBalancerClass` whose load-balancer IPs would change in a migration to ferrolb.
 pub(crate) fn reassigned<'a>(
     survey: &'a Survey,
     class: Option<&'a str>,

@@ -23,11 +23,11 @@ pub(crate) struct ForeignStatus {
     pub(crate) service: ObjectKey,
     /// `spec.loadBalancerClass`.
     pub(crate) class: Option<String>,
-    /// The field manager that wrote the status.
+    /// The field manager that wrote the Service's `status.loadBalancer`.
     pub(crate) manager: String,
-    /// The IPs and hostnames in the status.
+    /// The IPs and hostnames in the Service's `status.loadBalancer.ingress`.
     pub(crate) ingress: Vec<String>,
-    /// Whether the Service keeps all of `ingress` if ferrolb takes over its class.
+    /// Whether the Service keeps all its load-balancer IPs and hostnames if ferrolb takes over its `loadBalancerClass`.
     pub(crate) is_kept: bool,
     /// Whether the Service gets node IPs instead of a pool IP.
     pub(crate) gets_node_ips: bool,
@@ -93,7 +93,7 @@ pub(super) fn statuses(
         let names = entries.iter().flat_map(|e| [&e["ip"], &e["hostname"]]);
         let ingress = Vec::from_iter(names.filter_map(text));
         let given = assignments.get(&service).map_or(&[][..], |a| &a.addresses);
-        // An IP outside the pools stays only until a pool has a free IP.
+        // A VIP outside all pools does not count as preserved, because the allocator replaces it as soon as a pool has a free IP.
         let kept = given.iter().filter(|ip| state.offered(**ip).is_some());
         let listing = node_ips.get(&service);
         let kept = kept.chain(listing.iter().flat_map(|one| &one.assignment.addresses));

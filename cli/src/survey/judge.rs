@@ -54,7 +54,7 @@ pub(crate) fn before_install(
     ];
     steps.extend(replacement(survey).into_iter().filter(|_| is_proxy));
     steps.push(external_ips::check(survey, is_proxy));
-    // A running MetalLB keeps serving its own Services.
+    // Check for traffic that ferrolb would not serve only if MetalLB is installed but stopped: a running MetalLB still serves it.
     if workloads(survey, &METALLB).next().is_some() && running(survey, &METALLB).is_empty() {
         steps.extend(losses::check(survey, class));
     }
@@ -135,12 +135,12 @@ pub(crate) fn takeover(
     }
     let [stays_away, settings] = replacement(survey);
     steps.extend([settings, external_ips::check(survey, true)]);
-    // On kubeadm, the plan itself disables the add-on.
+    // On kubeadm, omit the warning that upgrades restart kube-proxy, because `migrate apply` disables the kube-proxy add-on.
     steps.extend(Some(stays_away).filter(|_| survey.distribution != Distribution::Kubeadm));
     steps
 }
 
-/// Warns of each Service whose load-balancer IPs a takeover changes, and of annotations that lose their effect.
+/// Warns of each Service whose load-balancer IPs change in a migration to ferrolb, and of annotations that lose their effect.
 fn changed_services(survey: &Survey, class: Option<&str>) -> [CheckStep; 2] {
     let mut changed = Vec::from_iter(reassigned(survey, class).map(|one| {
         let ips = one.ingress.join(", ");

@@ -1,4 +1,4 @@
-//! The page and its status over HTTP, for `ferrolb ui` and for the controller.
+//! Serves the web UI and its JSON status over HTTP, for `ferrolb ui` and for the controller.
 //!
 //! The UI is served on localhost only. Other users of the machine, and pages of other sites (by DNS rebinding), can reach its port
 //! too, but not guess its path. The status is read only while a browser shows it.
@@ -22,7 +22,7 @@ use crate::error::Error;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// If a refresh takes longer than this, the page warns that it may be out of date.
 const SLOW_REFRESH_THRESHOLD: Duration = Duration::from_secs(5);
-/// A status that no browser has fetched for this long is too old to be shown.
+/// The web UI's cached status is discarded if no browser has fetched it for this long.
 const STATUS_TTL: Duration = Duration::from_secs(10);
 
 /// The answer for an unknown path. A redirection would reveal the secret path.

@@ -24,13 +24,14 @@ impl Arrivals {
         }
     }
 
-    /// Returns the arrival position for Services that are new in this allocation pass: one past all stored positions and those in `open`.
+    /// The next sequence number for Services that claim external IPs or node ports: one past all stored numbers and those in `open`.
     pub(super) fn next(&self, open: impl Iterator<Item = NonZeroU32>) -> NonZeroU32 {
         let last = open.chain(self.0.last().map(|(place, _)| *place)).max();
         last.map_or(NonZeroU32::MIN, |last| last.saturating_add(1))
     }
 
-    /// Records and returns `place` if the Service needs an arrival position: it has external IPs or node ports, but no creation timestamp.
+    /// Records and returns the sequence number `place`, if the Service has external IPs or node ports but no creation timestamp to decide
+    /// conflicts over them.
     pub(super) fn place(
         &mut self,
         service: &Service,

@@ -78,7 +78,7 @@ impl ClusterIps {
             let ips = self.adopt(service, old);
             all.push((service, Granted { ips, problem: None }));
         }
-        // Granting one requested ClusterIP can free another that a different Service requests.
+        // Repeat until nothing changes: granting one requested ClusterIP can free another that a different Service requests.
         let mut progress = true;
         while progress {
             progress = false;

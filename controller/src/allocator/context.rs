@@ -64,8 +64,8 @@ impl<'a> Context<'a> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The existing users of `ip` that prevent assigning it to the Service. If a pool offers a node IP as a VIP, only `externalIPs`
-    /// conflict: the node would otherwise match as a LAN host or hostNetwork pod.
+    /// The existing users of `ip` that prevent assigning it to the Service. If a pool offers a node's own IP as a VIP, only other Services'
+    /// `externalIPs` count, so that the node and its hostNetwork pods do not block that VIP.
     fn owners(&self, ip: IpAddr, key: &ObjectKey) -> impl Iterator<Item = Owner> {
         let owners = self.state.ownership().bars(ip, key);
         owners.filter(move |owner| matches!(owner, Owner::External(_)) || !self.state.is_lent(ip))
@@ -91,8 +91,8 @@ impl<'a> Context<'a> {
         owner.or_else(|| self.cluster_ip(ip))
     }
 
-    /// The node, host or other user of an IP outside all pools. EndpointSlices are ignored: they change constantly, and each change would
-    /// have to update the request's error message.
+    /// The node, host or other user of a requested IP outside all pools, for the error message. Endpoint IPs are ignored, because the
+    /// message would have to follow every EndpointSlice change.
     pub(super) fn outside(&self, ip: IpAddr) -> Option<Owner> {
         let mut owners = self.state.ownership().owners(ip);
         let owner = owners.find(|o| !matches!(o, Owner::External(_) | Owner::Endpoint(_)));

@@ -20,7 +20,7 @@ const MAX_RECALLED_ADDRESSES: usize = 1 << 17;
 /// The maximum number of ranges whose reuse delay is remembered.
 const MAX_REMEMBERED_RANGES: usize = 1 << 14;
 
-/// When an IP's cooldown ends, and its previous holders, which may reclaim it earlier.
+/// When a released VIP's reuse delay ends, and the Services that had the VIP and may reclaim it earlier.
 type Cooldown = (Instant, Vec<ObjectKey>);
 
 /// The released VIPs that other Services cannot get until the pool's reuse delay ends.
@@ -63,7 +63,7 @@ impl Cooldowns {
             .extend(ips.iter().map(|ip| (*ip, Some(key.clone()))));
     }
 
-    /// Records the IPs that were assigned or cooling down under a previous allocator.
+    /// Records the VIPs that were assigned or in their reuse delay under the previous allocator, so that the delay survives a restart.
     pub(super) fn recall(&mut self, ranges: &[AddressRange]) {
         let each = ranges.iter().flat_map(|range| {
             let from = std::iter::successors(Some(range.first), |ip| next(*ip));
@@ -73,7 +73,7 @@ impl Cooldowns {
             .extend(each.take(MAX_RECALLED_ADDRESSES).map(|ip| (ip, None)));
     }
 
-    /// Starts a cooldown for each IP recorded by `leave` or `recall`, using its pool's reuse delay.
+    /// Starts the pool's reuse delay for each VIP that may have been released since the last allocation pass.
     pub(super) fn begin(&mut self, pools: &Pools) {
         for (ip, key) in std::mem::take(&mut self.left) {
             if let Some(until) = self.end_of_cooldown(ip, pools) {
@@ -103,7 +103,8 @@ impl Cooldowns {
         }
     }
 
-    /// Caps a namespace's IPs in cooldown at its quota. Otherwise one Service could exhaust the pool by changing its VIP repeatedly.
+    /// Caps a namespace's released VIPs in reuse delay at its quota. Otherwise one Service could exhaust the pool by changing its VIP
+    /// repeatedly.
     fn limit(&mut self, namespace: &str, pool: &IpAddressPool, index: &Index) {
         let Some(most) = pool.quota(namespace) else {
             return;
@@ -125,7 +126,7 @@ impl Cooldowns {
         }
     }
 
-    /// Applies a pool change: shortens each cooldown to at most its pool's current reuse delay.
+    /// After a pool change, shortens each released VIP's remaining reuse delay to at most the delay that its pool now sets.
     pub(super) fn shorten(&mut self, pools: &Pools) {
         if self.delays.len() > MAX_REMEMBERED_RANGES {
             self.delays.clear();

@@ -88,7 +88,7 @@ impl Decision {
         }
     }
 
-    /// Starts a decision for an unchanged Service that is being retried. Its assignment is still in the allocator's indexes.
+    /// Creates the allocation state for an unchanged Service that is being retried. Its IPs are still in the allocator's indexes.
     pub(super) fn unchanged(service: Arc<Service>, old: Arc<Assignment>) -> Self {
         let cluster = Granted {
             ips: old.cluster_ips.clone(),
@@ -118,12 +118,12 @@ impl Decision {
         }
     }
 
-    /// The Service's previous position in [`Arrivals`], which decides external IP and node port conflicts.
+    /// The Service's stored sequence number in [`Arrivals`]. The lowest number wins an external IP or node port conflict.
     pub(super) fn arrival(&self) -> Option<NonZeroU32> {
         self.old.arrival
     }
 
-    /// The Service's requested ClusterIPs, if they were refused with `AddressOwned`.
+    /// The Service's requested ClusterIPs, if they were refused because one of them is in use elsewhere.
     pub(super) fn refused_cluster_ips(&self) -> &[IpAddr] {
         match &self.cluster_problem {
             Some(problem) if problem.reason == Reason::AddressOwned => &self.service.cluster_ips,
@@ -171,8 +171,8 @@ impl Decision {
         }
     }
 
-    /// Records a sharing conflict after all Services have adopted their VIPs. Both Services already had the VIP, so evicting either would
-    /// be a guess.
+    /// Records whether another Service has one of this Service's VIPs although the two may not share it. Neither is evicted, because both
+    /// already had the VIP. Call this after all Services' previous VIPs are in `index`.
     pub(super) fn find_clash(&mut self, state: &State, index: &Index) {
         if self.balancer(state) != Balancer::Other {
             let clash = index.clash_of(&self.addresses, &self.service.key, &self.terms);
@@ -192,8 +192,8 @@ impl Decision {
         Some(search.run())
     }
 
-    /// Whether a standalone Service still needs its first VIPs, requests no specific ones, and lists VIPs from a cluster in its manifest's
-    /// status.
+    /// In standalone mode, whether to try the VIPs in the Service manifest's `status.loadBalancer`, as exported from a cluster. Applies
+    /// only to a Service that has no VIP yet and requests no specific one.
     pub(super) fn shows_addresses(&self, state: &State) -> bool {
         let is_open = self.pending().is_some_and(|r| r.addresses().is_empty());
         let shows = state.is_standalone() && self.service.vips().next().is_some();
@@ -222,7 +222,8 @@ impl Decision {
         self.progress = Progress::Satisfied;
     }
 
-    /// Returns the Service's result for this allocation pass. `next` is the arrival position for new Services.
+    /// Returns the Service's allocation result. `next` is the sequence number that ranks a new Service in external IP and node port
+    /// conflicts.
     pub(super) fn finish(
         self,
         state: &State,
@@ -336,7 +337,7 @@ impl Decision {
             Balancer::None => Some(Outcome::new(
                 Reason::NotLoadBalancer,
                 "",
-                // No message: most Services have this outcome, and the reason is self-explanatory.
+                // The message is empty: most Services are not of type LoadBalancer, which needs no explanation.
                 "",
             )),
             Balancer::Other => {

@@ -29,7 +29,7 @@ impl<'a> Exclusions<'a> {
     /// Why `ip` cannot be a ClusterIP, as a "which ..." clause for error messages. `None` if `ip` is allowed.
     pub(super) fn refusal(&self, ip: IpAddr) -> Option<String> {
         let cidrs = &self.state.settings().service_cidrs;
-        // Without Service CIDRs, an API server assigned the ClusterIP.
+        // If no Service CIDR is configured, an API server assigned the ClusterIP, so accept it.
         if cidrs.is_empty() {
             return None;
         }
@@ -44,7 +44,7 @@ impl<'a> Exclusions<'a> {
         if let Some(owner) = self.user(ip) {
             return Some(format!("which belongs to {owner}"));
         }
-        // ClusterIPs are not probed for conflicts on the LAN.
+        // Refuse a ClusterIP outside the Service CIDRs but in a node subnet: a LAN host may use it, and ClusterIPs are not probed.
         if !within && let Some(net) = self.state.ownership().found_subnet(ip) {
             return Some(format!(
                 "which is in the node subnet {net}, where a host may be using it"
@@ -62,8 +62,8 @@ impl<'a> Exclusions<'a> {
         self.moving.contains(&ip) || self.index.holds(ip)
     }
 
-    /// Checks whether `ip`, within a Service CIDR, may be auto-assigned. The error is the last IP of the excluded run. If the Service CIDRs
-    /// are only defaults, pool ranges are excluded, and with `spare` so are node subnets and pod CIDRs.
+    /// Checks whether `ip`, within a Service CIDR, may be auto-assigned as a ClusterIP. The error is the last IP to skip. If the Service
+    /// CIDRs are only defaults, pool ranges are excluded, and with `spare` so are node subnets and pod CIDRs.
     pub(super) fn check(&self, ip: IpAddr, spare: bool) -> Result<(), IpAddr> {
         if self.are_assumed() {
             let ownership = self.state.ownership();

@@ -17,8 +17,8 @@ use crate::pool::Pools;
 use crate::pool::range::{Runs, is_buggy};
 use crate::pool::sharing::Terms;
 
-/// The sharing key and ports of a Service that holds a VIP. `None` for a Service that is known only from its assignment or belongs to
-/// another load balancer; no new Service shares with it.
+/// The sharing key (`allow-shared-ip`) and ports of a Service that holds a VIP. `None` if the Service object is missing or belongs to
+/// another load balancer; no new Service may then share the VIP.
 type Holder = Option<Arc<Terms>>;
 
 /// The Services that hold each VIP.
@@ -30,7 +30,7 @@ pub(super) struct Index {
     vacancies: Vacancies,
     /// Maps each sharing key (`allow-shared-ip`) to the VIPs of the Services that use the key.
     shared: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// One placeholder `Terms` value for all Services without a sharing key.
+    /// The placeholder that is stored instead of the key and ports of every Service without a sharing key (`allow-shared-ip`).
     unshared: Arc<Terms>,
     /// Namespace -> VIP -> number of the namespace's Services that hold the VIP. `None` if no pool has a quota.
     namespaces: Option<BTreeMap<String, BTreeMap<IpAddr, usize>>>,
@@ -85,7 +85,7 @@ impl Index {
     }
 
     pub(super) fn insert(&mut self, ips: &[IpAddr], key: &ObjectKey, terms: Holder) {
-        // Without a sharing key the ports do not matter, so all such Services share one value.
+        // A Service without a sharing key never shares its VIP, so store a common placeholder instead of its ports.
         let terms = terms.map(|terms| match terms.key {
             Some(_) => terms,
             None => Arc::clone(&self.unshared),
@@ -216,8 +216,8 @@ impl Index {
             })
     }
 
-    /// Finds a sharing conflict on VIPs that the Service already has. Unlike `clash`, ignores a pool's ban on cross-namespace sharing,
-    /// Services known only by their assignment, and Services of another load balancer: those already shared the VIP.
+    /// Finds a Service whose sharing key or ports conflict with `terms` on VIPs that the Service `key` already has. Tolerates existing
+    /// sharing across namespaces, and with Services whose object is missing or that belong to another load balancer.
     pub(super) fn clash_of(
         &self,
         ips: &[IpAddr],

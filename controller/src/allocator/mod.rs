@@ -145,7 +145,7 @@ impl Allocator {
         let old = self.assignments.get(key).map_or(&none, AsRef::as_ref);
         let new = given.as_ref().unwrap_or(&none);
         if old.addresses != new.addresses {
-            // A namespace at its quota can still share its own VIPs, and it may just have gained one.
+            // Retry pending Services if a VIP was released. With quotas, a gained VIP counts too: a namespace at its quota may share it.
             self.freed |= !old.addresses.is_empty() || self.index.has_quotas();
             self.cooldowns.leave(&old.addresses, key);
         }

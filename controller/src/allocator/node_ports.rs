@@ -27,7 +27,7 @@ pub fn gets_node_ports(service: &Service) -> bool {
 #[derive(Default)]
 pub(super) struct Numbered {
     pub(super) ports: Vec<NodePort>,
-    /// Whether a port is waiting for a node port that another Service may release.
+    /// Whether one of the Service's ports is waiting for a node port that another Service may release.
     pub(super) waits: bool,
 }
 

@@ -158,7 +158,8 @@ impl<'a> Placement<'a> {
             for decision in circle.iter().filter_map(|key| batch.get(*key)) {
                 decision.hold(decision.addresses(), self.index);
             }
-            // A Service whose old VIP nobody takes is not part of a swap cycle, but may have taken an IP that a cycle needs.
+            // Retry the VIP swap without the Services whose old VIP nobody takes: they are in no swap cycle, but may have taken an IP that
+            // a cycle needs.
             let taken: BTreeSet<&IpAddr> = given.iter().flat_map(|(_, (taken, _))| taken).collect();
             let useless = |key: &ObjectKey| {
                 let left = batch.get(key).map(Decision::addresses);

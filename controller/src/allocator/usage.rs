@@ -41,9 +41,9 @@ impl Usage {
 /// A namespace's quota in a pool, and its usage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Quota {
-    /// The name of the namespace.
+    /// The namespace that the pool's quota applies to.
     pub namespace: String,
-    /// The maximum number of IPs per family.
+    /// The maximum number of IPs per family that the namespace may get from the pool.
     pub limit: u32,
     /// The number of IPv4 addresses assigned to the namespace's Services.
     #[serde(rename = "assignedIPv4")]
@@ -150,7 +150,7 @@ fn withheld(
             }),
         }
     }
-    // Of two prefixes that overlap, one contains the other.
+    // Overlapping CIDRs are always nested, so sort the widest first and drop those inside it, to count each IP once.
     parts.sort_by_key(|part| (part.first, Reverse(part.last)));
     parts.dedup_by(|part, wider| wider.contains(part.first));
     let free = |part: &AddressRange| {

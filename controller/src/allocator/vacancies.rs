@@ -36,7 +36,7 @@ impl Vacancies {
         all
     }
 
-    /// Updates the range that contains `ip`, after `ip` was added to or removed from `taken`.
+    /// Updates whether the pool range that contains `ip` is full, after `ip` was added to or removed from the assigned IPs in `taken`.
     pub(super) fn update(&mut self, ip: IpAddr, taken: &Runs) {
         let Some((first, last, position)) = self.range(ip) else {
             return;

@@ -22,7 +22,7 @@ use crate::state::State;
 #[derive(Debug, Default)]
 pub(super) struct Adopted {
     pub(super) assignments: Assignments,
-    /// The duplicate VIPs that were excluded from `assignments`.
+    /// The VIPs found in two Services' statuses at startup, which the newer Service loses.
     pub(super) duplicates: Vec<InheritedDuplicate>,
 }
 
@@ -105,7 +105,8 @@ pub(super) fn adopt(list: &[Change], class: Option<&str>) -> Adopted {
     for (service, mut assignment) in all {
         assignment.addresses.retain(|&address| {
             let older = *oldest.entry(address).or_insert(service);
-            // A Service with a sharing key may have shared the VIP until the older Service changed. Guessing would let one evict the other.
+            // The newer of two Services on a VIP keeps it if it has a sharing key, even a mismatched one. Otherwise editing the older
+            // Service's key could evict the newer Service.
             let keeps = older.key == service.key || Terms::of(service).key.is_some();
             if !keeps {
                 adopted.duplicates.push(InheritedDuplicate {

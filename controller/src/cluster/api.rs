@@ -168,7 +168,7 @@ impl Writer for KubeWriter {
             .get_opt(verdict::NAME)
             .await;
         let state = state.map_err(|e| refusal(&e, "get configurationstates.metallb.io"))?;
-        // MetalLB's CRD keeps only these fields.
+        // Compare only `result` and `errorSummary`, because MetalLB's ConfigurationState CRD prunes ferrolb's other status fields.
         Ok(state.is_some_and(|state| {
             let status = &state.data["status"];
             status["result"] == json!(verdict.result)

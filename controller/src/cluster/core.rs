@@ -109,8 +109,8 @@ impl Core {
         let mut events = Vec::new();
         if let Some(problems) = batch.problems {
             events.extend(report(&problems, &self.problems));
-            // Only problems with a single object mark it as unreadable. If a whole kind cannot be listed, its known pools stay; if it was
-            // never listed, there are none.
+            // Mark the pools and Services that failed to decode. A failure to list a whole kind marks nothing: any pools from an earlier
+            // list stay in use.
             self.state.set_unreadable(&problems);
             self.problems = problems;
         }
@@ -403,8 +403,8 @@ impl Core {
     /// Starts and returns the next status write that is due, if any.
     pub(super) fn begin(&mut self, now: Instant) -> Option<Write> {
         let mut write = self.queue.begin(now)?;
-        // The queue drops the `resourceVersion` precondition after repeated conflicts, but the unseen change may be another controller's
-        // status.
+        // Always require the `resourceVersion` while other load balancers' Service statuses must be preserved: an unconditional write, as
+        // used after repeated conflicts, could overwrite one.
         if self.foreign.are_kept
             && let Some(service) = self.state.services().get(&write.key)
         {

@@ -32,7 +32,7 @@ pub struct Write {
     pub ports: Box<[IngressPort]>,
     /// The annotation `ip-allocated-from-pool`; `None` removes it.
     pub pool: Option<SmolStr>,
-    /// The IPs in the Service's status at the time of the decision.
+    /// The load-balancer IPs in the Service's status when this update was computed.
     pub before: Vec<IpAddr>,
 }
 

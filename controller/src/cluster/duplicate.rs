@@ -31,7 +31,7 @@ pub(super) struct Duplicate {
     pub(super) loser: Arc<Service>,
     /// A description of the Service that keeps the VIP, for messages.
     pub(super) holder: String,
-    /// The older Service, if it takes the VIP from the Service that this controller assigned it to.
+    /// The Service that wins the duplicate VIP by being older, if the Service that this controller assigned the VIP to loses it.
     pub(super) older: Option<Arc<Service>>,
 }
 

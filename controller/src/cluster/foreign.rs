@@ -55,7 +55,7 @@ impl ForeignStatuses {
         }
     }
 
-    /// An upsert for each tracked Service, with its original `loadBalancerClass`.
+    /// An upsert, with the real `loadBalancerClass`, for each Service whose status another controller may have written.
     pub fn originals(&self) -> Vec<Change> {
         let all = self.services.values().cloned().map(Object::Service);
         all.map(Change::Upsert).collect()

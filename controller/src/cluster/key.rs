@@ -78,7 +78,7 @@ struct SecretReconciler<'a> {
 }
 
 impl SecretReconciler<'_> {
-    /// Creates the Secret if it does not exist, and compares its key with the known one.
+    /// Creates the Secret with the agents' shared key if it is missing, and compares its key with the one seen earlier.
     async fn ensure_secret(&mut self) -> Result<(), Failure> {
         let (namespace, name) = (self.namespace, self.name);
         let may = |verb: &str| format!("{verb} secrets in namespace {namespace}");

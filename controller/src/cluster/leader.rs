@@ -37,8 +37,8 @@ use super::writer::Writer;
 pub const LEASE_DURATION: Duration = Duration::from_secs(5);
 /// The interval between renewals of the leader election Lease.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a candidate polls the Lease. A candidate dates a renewal from its previous poll, so that it takes over within the duration of
-/// the Lease. This uses up part of [`SAFETY_MARGIN`].
+/// How often a non-leader polls the leader election Lease. It backdates each observed renewal by this interval, so that failover takes at
+/// most one lease duration. Backdating uses up part of [`SAFETY_MARGIN`].
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout for releasing the Lease on shutdown.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -336,12 +336,14 @@ impl<L: Leases> Candidate<L> {
         let (began, lasts) = (Instant::now(), self.timing.lasts());
         let until = began + lasts - SAFETY_MARGIN;
         if let Some(term) = term {
-            // Other candidates may see the shorter Lease duration even if this renewal's response is lost.
+            // If this renewal lowers the Lease duration, shorten the leadership term first: the write may apply even if its response is
+            // lost.
             term.shorten(until);
         }
         self.signed_at = Some(began);
         let signed = self.claimed_lease(lease, lasts);
-        // A conflict may come from this controller's own last request. The next read shows who has the Lease.
+        // A write conflict does not prove that the Lease is lost: this controller's previous request may have caused it. The next attempt
+        // reads the holder.
         self.written = Some(self.timing.in_time(self.leases.put(signed)).await?);
         Ok(Attempt::Held(until))
     }

@@ -43,14 +43,14 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 /// The IPs that nodes found in use on the network, with their owners.
 pub type ReportedOwners = BTreeMap<IpAddr, Owner>;
 
-/// Formats the `FOUND` annotation. Returns `None` if it would be empty.
+/// Formats the Lease annotation that lists the IPs found in use on the network. Returns `None` if it would be empty.
 pub fn text(found: &ReportedOwners) -> Option<String> {
     let entries = found.iter().take(MAX_REPORTED_ADDRESSES);
     let entries: Vec<String> = entries.filter_map(|(a, o)| one(*a, o)).collect();
     (!entries.is_empty()).then(|| entries.join(","))
 }
 
-/// Formats one entry of the `FOUND` annotation. Returns `None` for a kind of IP conflict that nodes do not report.
+/// Formats one `IP=owner` entry of the Lease annotation `ferrolb.io/found-addresses`. `None` for an owner that nodes do not report.
 pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
     match owner {
         Owner::Node(name) => Some(format!("{addr}=node {name}")),
@@ -64,7 +64,7 @@ pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
     }
 }
 
-/// Parses the `FOUND` annotation, ignoring invalid entries.
+/// Parses the Lease annotation that lists the IPs found in use on the network, ignoring invalid entries.
 pub fn parse(text: &str) -> ReportedOwners {
     let entries = text.split(',').take(MAX_REPORTED_ADDRESSES);
     entries.filter_map(entry).collect()
@@ -102,7 +102,7 @@ fn link(text: &str) -> Option<LinkAddress> {
 /// The longest link-layer address in bytes (`MAX_ADDR_LEN` of `linux/netdevice.h`).
 const MAX_LINK_ADDRESS_BYTES: usize = 32;
 
-/// Merges the `FOUND` annotations of all recently renewed Leases.
+/// Merges the IPs that agents found in use on the network, from all recently renewed Leases.
 fn all(leases: Vec<Lease>, now: Timestamp) -> ReportedOwners {
     let fresh = leases.into_iter().filter(|lease| {
         let renewed = lease
@@ -115,7 +115,7 @@ fn all(leases: Vec<Lease>, now: Timestamp) -> ReportedOwners {
     annotations.flat_map(|text| parse(&text)).collect()
 }
 
-/// Polls the agents' Leases and sends the reported IPs to `tell`, until its receivers are dropped. Unstable.
+/// Polls the agents' Leases and sends the reported IP conflicts to `tell`, until its receivers are dropped. Not a stable API.
 #[doc(hidden)]
 pub async fn poll(
     client: Client,

@@ -44,7 +44,7 @@ pub(super) struct Configuration {
 struct ConfigurationCollector(Arc<Mutex<Option<Configuration>>>);
 
 impl Meter {
-    /// The controller's current problems. Unstable.
+    /// The controller's current problems. Not a stable API.
     #[doc(hidden)]
     pub fn problems(&self) -> &ProblemBoard {
         &self.problems

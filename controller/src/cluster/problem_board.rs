@@ -48,7 +48,8 @@ impl ProblemSlot {
         self.0.send_replace(Vec::from_iter(problems));
     }
 
-    /// Reports the API errors for `object` as problems. Skips transient errors: the Lease could report an outage only after it has ended.
+    /// Reports the API errors for `object` as problems. Skips transient errors: problems are published in the controller's Lease, which
+    /// cannot be written during an API server outage.
     pub fn set_refused<'a>(&self, object: &str, refusals: impl IntoIterator<Item = &'a Refusal>) {
         let lasting = refusals.into_iter().filter(|r| !r.passes()).cloned();
         self.set(

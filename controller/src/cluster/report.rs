@@ -105,7 +105,7 @@ pub fn encode_report(problems: &[Problem]) -> Option<String> {
     (!items.is_empty()).then(|| json!(items).to_string())
 }
 
-/// Parses the `REPORT` annotation, skipping invalid items.
+/// Parses the Lease annotation that lists an agent's or controller's problems, skipping invalid items.
 pub fn decode_report(text: &str) -> Vec<ReportedProblem> {
     decode_list::<ReportedProblem>(text, MAX_PROBLEMS + 1, Problem::from)
 }

@@ -108,7 +108,7 @@ pub async fn run_controller<S: Source, W: Writer>(
     };
     let (mut unpublished, mut quiet_until) = (false, now());
     let mut stop = pin!(stop);
-    // Also process the values that the channels already hold.
+    // Mark the watch channels as changed, so that the main loop also processes their initial values.
     reports.found.mark_changed();
     reports.unused.mark_changed();
     loop {
@@ -172,7 +172,7 @@ pub async fn run_controller<S: Source, W: Writer>(
             send(&to, core.done(&key, result, now(), random::number()));
         }
         drop(to);
-        // Write `recentlyUsed` once more, so that the next leader also sees the last second's changes.
+        // On shutdown, write each pool's `status.recentlyUsed` once more, so that the next leader restores all VIP reuse delays.
         for (pool, (_, status)) in core.measure(meter) {
             if status.recently_used.is_some()
                 && let Err(refusal) = writer.pool(&pool, &status).await

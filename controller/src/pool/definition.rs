@@ -44,7 +44,7 @@ impl Definitions {
             field: format!("data.config.address-pools[{i}].addresses"),
             pool: Arc::new(pool.clone()),
         });
-        // An invalid pool keeps its previous definition, unless `config.pools` already includes one.
+        // A pool that became invalid in the legacy ConfigMap keeps its previous definition, unless a valid pool there has its name.
         let before = self.0.get(&object).into_iter().flatten();
         let lost = |d: &&Definition| {
             let name = d.pool.key.name();

@@ -201,7 +201,7 @@ impl Pools {
         order.sort_by_key(|d| {
             let name = d.pool.key.name();
             let new = !in_force(d);
-            // A pool that is reserved for certain Services counts as in use even before they exist.
+            // Pools in use win overlaps. A pool that is reserved for certain Services counts as in use even before they exist.
             let keeps = !d.pool.reserved.is_empty() || d.pool.allocation.is_some();
             let in_use = keeps || self.used.contains_key(name);
             (younger(d), new, !in_use, seniority(d), name, &d.object.1)
@@ -270,7 +270,7 @@ impl Pools {
         (next, problems)
     }
 
-    /// The active ranges of the pool that its new `definition` still includes.
+    /// The IP ranges that are in both a pool's active version and its new `definition`.
     fn kept(&self, definition: &Definition) -> Vec<(IpAddr, (IpAddr, String))> {
         let name = definition.pool.key.name();
         let old = self

@@ -51,7 +51,7 @@ impl Terms {
     /// version.
     pub fn fingerprint(&self) -> u64 {
         let mut bytes = self.key.clone().unwrap_or_default().into_bytes();
-        // A terminator that never occurs in UTF-8.
+        // End the sharing key with a byte that never occurs in UTF-8, so that the hash cannot confuse the key with the ports.
         bytes.push(0xff);
         for (protocol, port) in &self.ports {
             bytes.push(protocol.number());

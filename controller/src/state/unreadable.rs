@@ -43,7 +43,7 @@ impl UnreadablePool {
         let text = match (problem.consequence, kind, &problem.cause) {
             // A warning about a part of an object does not keep the object from being used.
             (Consequence::Partial, ..) => return None,
-            // The other definition of the duplicate pool is active.
+            // A pool that is defined twice stays usable, because one of its definitions is active.
             (.., Cause::Duplicate { .. }) => return None,
             (Consequence::Kept | Consequence::Rest, ..) => {
                 format!("{subject} is not applied as written{field}: correct it")

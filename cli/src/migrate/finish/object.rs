@@ -13,7 +13,7 @@ use crate::survey::workload::Program;
 
 const RBAC: &str = "rbac.authorization.k8s.io/v1";
 const WEBHOOK: &str = "ValidatingWebhookConfiguration";
-/// The kinds that may be deleted, by API version. Each kind comes after the kinds that [use](Object::uses) it.
+/// The kinds that `migrate finish` may delete, by API version. Each kind comes after the kinds that [use](Object::uses) it.
 pub(super) const REMOVABLE: [(&str, &str); 7] = [
     ("apps/v1", "StatefulSet DaemonSet Deployment"),
     (
@@ -52,7 +52,7 @@ pub(super) fn items(array: &Value) -> std::slice::Iter<'_, Value> {
 pub(super) struct Object {
     pub(super) version: &'static str,
     pub(super) kind: &'static str,
-    /// Empty for a cluster-scoped object.
+    /// The object's namespace; empty for a cluster-scoped object.
     pub(super) namespace: String,
     pub(super) name: String,
     pub(super) json: Value,
@@ -75,7 +75,7 @@ impl Object {
         self.json.pointer(pointer).unwrap_or(&Value::Null)
     }
 
-    /// The program that a workload runs, other than ferrolb.
+    /// The known component, such as kube-proxy or MetalLB's speaker, that this workload runs. `None` for ferrolb's own workloads.
     pub(super) fn program(&self) -> Option<Program> {
         items(self.at("/spec/template/spec/containers")).find_map(|c| Program::of(c, false))
     }
@@ -156,7 +156,7 @@ impl Object {
         }
     }
 
-    /// The object as a manifest that recreates it. The garbage collector would delete a copy that names a deleted owner.
+    /// The object as a backup manifest. Omits `ownerReferences`, because Kubernetes would delete a restored object whose owner is gone.
     pub(super) fn manifest(&self) -> Value {
         let mut json = self.json.clone();
         (json["apiVersion"], json["kind"]) = (self.version.into(), self.kind.into());

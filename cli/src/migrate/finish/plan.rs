@@ -13,7 +13,8 @@ use crate::survey::workload::{METALLB, Program, Workload};
 const KUBE_PROXY: &str = "DaemonSet kube-system/kube-proxy";
 const MINIKUBE: &str = "`minikube start` restores the metallb add-on. `minikube addons disable metallb` prevents that, but deletes the \
     namespace: export the pools first, and afterwards apply them again and run `helm upgrade` for ferrolb.";
-/// Controllers that would restore a workload: a mark in its metadata, and how to detach the controller without deleting the CRDs.
+/// Tools such as Flux and Argo CD that would recreate a deleted workload. Each entry has a string that identifies the tool in the
+/// workload's metadata, and instructions for detaching the tool without deleting the CRDs.
 const MANAGERS: [(&str, &str); 7] = [
     (
         "helm.toolkit.fluxcd.io/",
@@ -56,7 +57,7 @@ pub(super) struct Plan {
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) object: Object,
-    /// A description and a merge patch. `None` deletes the object.
+    /// The merge patch that `migrate finish` applies to the object, with its description. `None` deletes the object instead.
     pub(super) patch: Option<(&'static str, Value)>,
 }
 
@@ -80,7 +81,7 @@ impl Step {
     }
 }
 
-/// The MetalLB and kube-proxy workloads that ferrolb has replaced. Fails unless the takeover is complete, and the `own` pods are ready.
+/// The MetalLB and kube-proxy workloads that ferrolb has replaced. Fails unless the migration is complete and ferrolb's pods are ready.
 pub(super) fn replaced<'a>(
     survey: &'a Survey,
     own: &[Workload],
@@ -178,7 +179,7 @@ fn workloads<'a>(replaced: &[&Workload], all: &'a [Object]) -> Vec<&'a Object> {
     let is_replaced = |o: &&Object| replaced.iter().any(|w| w.to_string() == o.to_string());
     let (mut found, others): (Vec<_>, Vec<_>) = all.iter().partition(is_replaced);
     let is_speaker = |o: &Object| o.program() == Some(Program::MetalLbSpeaker);
-    // A speaker names its FRRConfiguration `metallb-NODE`.
+    // MetalLB's speakers name their FRRConfigurations `metallb-NODE`, so any other name means that something else uses frr-k8s.
     let is_custom = |o: &Object| o.kind == "FRRConfiguration" && !o.name.starts_with("metallb-");
     let is_shared = others.iter().any(|o| is_speaker(o) || is_custom(o));
     if let Some(&speaker) = found.iter().find(|o| is_speaker(o) && !is_shared) {
@@ -188,7 +189,8 @@ fn workloads<'a>(replaced: &[&Workload], all: &'a [Object]) -> Vec<&'a Object> {
     found
 }
 
-/// Fails if a Helm release holds more than the `removed` workloads. A wrapper chart is often named `metallb` too.
+/// Fails if a Helm release holds more than the `removed` workloads. The chart's name alone does not tell, because umbrella charts are often
+/// named `metallb` too.
 fn check_release(
     release: (&str, &str),
     record: &Value,

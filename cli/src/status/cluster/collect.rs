@@ -49,7 +49,7 @@ pub(super) async fn list_all(client: &Client, namespace: &str) -> Result<Batch, 
     Err(missing)
 }
 
-/// Lists the Leases, events, agent pods and announcement statuses that describe the objects in `first`.
+/// Lists the Leases, events, agent pods and announcement statuses for `ferrolb status`. `first` is the initial list of watched objects.
 pub(super) async fn reports(
     connection: &Connection,
     args: &Scope,
@@ -95,7 +95,7 @@ pub(super) async fn reports(
             Err(error) => reports.pods_error = Some(refusal(&error, &permission).to_string()),
         }
     }
-    // If this list fails, a cordoned node is still shown as draining.
+    // Errors in listing the cordoned Nodes are ignored, because the status still shows those Nodes as draining.
     let cordoned = ListParams::default().fields("spec.unschedulable=true");
     let nodes = Api::<Node>::all(client.clone());
     let cordoned = nodes.list_metadata(&cordoned).await.into_iter().flatten();

@@ -39,17 +39,17 @@ pub(super) fn compose(
             slices.upsert(Arc::clone(slice));
         }
     }
-    // After a takeover, a live controller replaces another controller's Service status at once. So any such status that remains is kept on
-    // purpose.
+    // If ferrolb's controller is alive, a Service status written by another load balancer is being left alone on purpose: the controller
+    // would otherwise have overwritten it at once.
     let keeps_foreign = reports.controller.as_ref().is_none_or(|c| c.is_fresh());
     let mut observed = Observed::new(settings).keeping_foreign(watch::channel(keeps_foreign).1);
     observed.source(first, Instant::now());
-    // Collect the problems before the LAN hosts are added: a host inside a pool is only advice, which the agents report themselves.
+    // Collect the problems before adding the IPs that LAN hosts use: such an IP in a pool is only a note, which the agents report.
     let mut problems = observed.problems();
     let leases = reports.heartbeats.iter().flat_map(BTreeMap::values);
     let live = leases.flat_map(|lease| &lease.report);
     observed.add_found(live.flat_map(|report| report.found.clone()).collect());
-    // After the first batch, `touched` returns every Service.
+    // After the initial list, every Service counts as changed, so `touched` returns them all.
     let keys = observed.touched();
     problems.extend_from_slice(&reports.problems);
     problems.extend(reports.controller.as_ref().and_then(controller::problem));
@@ -63,7 +63,7 @@ pub(super) fn compose(
     let mut services = Vec::from_iter(unread(&problems, is_known));
     for allocation in keys.iter().filter_map(|key| observed.allocation(key)) {
         let (view, unread) = (&allocation.service, no_endpoints::unread(&problems));
-        // A cluster's EndpointSlices also list pods that are not ready.
+        // The hint about missing endpoints needs no Pods, because a cluster's EndpointSlices also list the pods that are not ready.
         let hint = || no_endpoints::explain(view, &slices, unread, std::iter::empty(), is_known);
         let refusal = refusals.remove(&view.key);
         let status = service(&allocation, refusal, &slices, &reports, &observed, hint);
@@ -113,8 +113,8 @@ fn reported<'a>(
     reported
 }
 
-/// Whether a reported problem is normal in a healthy cluster: a setting that waits for a takeover, or a LAN host whose IP the allocator
-/// skips.
+/// Whether a reported problem is normal in a healthy cluster: a setting that has no effect until the migration to ferrolb, or a LAN host
+/// whose IP the allocator skips.
 fn is_advice(problem: &ReportedProblem) -> bool {
     let is_of_pool = matches!(
         problem.subject.object(),

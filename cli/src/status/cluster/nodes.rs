@@ -42,7 +42,7 @@ pub(super) fn node(node: &Node, reports: &ClusterReports) -> ClusterNode {
         // A node with neither a Lease nor a pod is not meant to run an agent.
         (Agent::Alive | Agent::Unknown, _) | (Agent::None, None) => None,
         (Agent::None, Some(pod)) if pod.is_starting => None,
-        // A Node without a service proxy may be NotReady because its agent fails.
+        // Blame a failing agent pod even on a NotReady Node: the missing service proxy may be why the Node is NotReady.
         (_, Some(pod)) if pod.is_failing || !node.unready => Some(pod.cause.as_str()),
         _ if node.unready => Some(NODE_NOT_READY),
         _ => reports.pods.as_ref().map(|_| NO_AGENT_POD),
@@ -73,7 +73,8 @@ pub(super) fn problems<'a>(
 ) -> Vec<(Option<&'a str>, ReportedProblem)> {
     let mut all = Vec::new();
     for (name, node) in nodes {
-        // Comparing the agents' Lease renewal times detects a reboot well before the Lease expires or the Node turns NotReady.
+        // Treat another agent as down if its last Lease renewal lags far behind this agent's. That detects a reboot well before the Lease
+        // expires or the Node turns NotReady.
         let limit = node
             .heard_seconds_ago
             .map(|ago| ago + MAX_RENEWAL_GAP_SECONDS);

@@ -22,7 +22,7 @@ pub(super) struct AgentPod {
     pub(super) is_failing: bool,
     /// The pod is new, and has not failed.
     pub(super) is_starting: bool,
-    /// The explanation in case the agent is silent. It omits the pod's name, so that nodes with the same cause share a line.
+    /// The cause to show if the pod's agent does not renew its Lease. Omits the pod's name, so that nodes with one cause share a line.
     pub(super) cause: String,
 }
 
@@ -77,7 +77,7 @@ fn has_crashed(status: &PodStatus) -> bool {
     exits.any(|exit| exit.exit_code != 0)
 }
 
-/// Until a DaemonSet's pod is scheduled, only its affinity names its node.
+/// The name of a DaemonSet pod's node. Until the pod is scheduled, only its node affinity has that name.
 fn node(spec: PodSpec) -> Option<String> {
     spec.node_name.or_else(|| {
         let affinity = spec.affinity?.node_affinity?;

@@ -15,7 +15,8 @@ use ferrolb_node::observed::Observed;
 use super::bgp;
 use super::facts::ClusterReports;
 
-/// The status of a Service. `hint` names an object that may have been meant for a Service without endpoints.
+/// Builds a Service's entry in `ferrolb status`. If the Service has no endpoints, `hint` names an object that was probably meant to supply
+/// them.
 pub(super) fn service(
     allocation: &Allocation,
     refusal: Option<Refusal>,
@@ -28,7 +29,7 @@ pub(super) fn service(
     let key = &view.key;
     let warning = reports.warnings.get(&view.uid);
     let about = reports.announcers.get(key).map_or(&[][..], Vec::as_slice);
-    // A node that is gone leaves its ServiceL2Status objects behind.
+    // A failed node leaves stale ServiceL2Status objects behind, so check whether its agent's Lease has expired.
     let heard = |status: &L2Status| -> Option<u64> {
         let heartbeat = reports.heartbeat(&status.node)?;
         heartbeat
