@@ -47,7 +47,7 @@ pub const NAMES: [&str; 4] = [
     ALLOCATED_FROM,
 ];
 
-/// The shared empty value for Services without relevant annotations.
+/// The default `ServiceAnnotations`, shared by all Services that have no load-balancer annotations.
 pub(crate) static NOT_ANNOTATED: ServiceAnnotations = ServiceAnnotations {
     pool: None,
     requested: Vec::new(),

@@ -27,7 +27,7 @@ impl Change {
         }
     }
 
-    /// The sort key within a batch: nodes and configuration, then endpoints, then Services. Deletions come last, in reverse order.
+    /// The sort key for applying object changes: Nodes and configuration, then endpoints, then Services. Deletions come last, reversed.
     pub fn rank(&self) -> (bool, u8) {
         let rank = |kind: Kind| match kind {
             Kind::ProxyConfig => 0,
@@ -55,7 +55,7 @@ impl Change {
 pub struct Batch {
     /// The changes, in an order in which they can be applied one by one.
     pub changes: Vec<Change>,
-    /// If the set of problems changed: all current problems with the input. The objects concerned keep their last good state.
+    /// All current errors and warnings about the watched objects, or `None` if they are unchanged since the previous batch.
     pub problems: Option<Vec<Problem>>,
     /// Where objects are defined (`pools.yaml:12`), for messages. Lists only objects that are new or have moved.
     pub origins: Vec<((Kind, ObjectKey), Place)>,

@@ -23,19 +23,19 @@ struct Shared<K, V> {
 struct Waiting<K, V> {
     changes: Delta<K, V>,
     complete: bool,
-    /// Whether the initial sync completed after the last [`Receiver::take`].
+    /// Whether the sender has finished sending its initial state since the last [`Receiver::take`].
     completed: bool,
 }
 
-/// The sending half of a delta channel.
+/// The sending half of a channel that keeps only the latest change per key.
 #[derive(Debug)]
 pub struct Sender<K, V>(Arc<Shared<K, V>>);
 
-/// The receiving half of a delta channel.
+/// The receiving half of a channel that keeps only the latest change per key.
 #[derive(Debug)]
 pub struct Receiver<K, V>(Arc<Shared<K, V>>);
 
-/// Creates an empty delta channel.
+/// Creates a channel that keeps only the latest change per key.
 pub fn channel<K: Ord, V>() -> (Sender<K, V>, Receiver<K, V>) {
     let shared = Arc::new(Shared {
         waiting: Mutex::new(Waiting {

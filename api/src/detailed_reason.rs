@@ -16,7 +16,7 @@ use crate::reason::Reason;
 pub enum DetailedReason {
     /// The node withholds its BGP route, because a node that serves the VIP better announces it.
     BetterNode,
-    /// A reason that every version can read.
+    /// A basic status reason, which older ferrolb versions can also parse.
     #[serde(untagged)]
     Basic(Reason),
 }
@@ -30,12 +30,12 @@ impl DetailedReason {
         }
     }
 
-    /// The value of a `detailedReason` field: `None` if a basic `Reason` is already exact.
+    /// The value for the `detailedReason` field in status JSON. `None` for a basic `Reason`, which needs no extra field.
     pub fn detail(self) -> Option<Self> {
         (!matches!(self, Self::Basic(_))).then_some(self)
     }
 
-    /// Deserializes a `detailedReason` field. A word from a newer version becomes `None`, so that the fallback applies.
+    /// Deserializes a `detailedReason` field. An unknown value from a newer version becomes `None`, so the reader uses the basic `Reason`.
     pub fn deserialize_known<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Self>, D::Error> {
         let parse = |word: String| -> Result<Self, D::Error> {
             Self::deserialize(word.into_deserializer())

@@ -63,7 +63,7 @@ impl EndpointIndex {
         &self,
         service: &ObjectKey,
     ) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)> {
-        // The hyphen sorts before every other character of a name, so the matching slices are contiguous.
+        // `-` sorts before every other character in a name, so slices named `<service>` or `<service>-*` are adjacent in the map.
         let from = self.owners.range(service.clone()..);
         from.take_while(|(slice, _)| is_named_after(slice, service))
     }
@@ -100,7 +100,7 @@ pub fn is_named_after(slice: &ObjectKey, service: &ObjectKey) -> bool {
         && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
-/// The Services after which a slice may be named; see [`is_named_after`].
+/// The Service names that an EndpointSlice's name may derive from, such as `web` for `web-x7k2p`; see [`is_named_after`].
 pub fn services_by_name(slice: &ObjectKey) -> impl Iterator<Item = ObjectKey> {
     let ends = slice.name().match_indices('-').map(|(at, _)| at);
     let ends = ends.chain([slice.name().len()]);

@@ -101,7 +101,7 @@ impl Lan {
     }
 }
 
-/// A bitset of the 1,024 buckets into which flows (for direct forwarding) or VIPs (for hand-back) are divided.
+/// A set of bucket numbers, 0 to 1,023. Nodes use buckets to summarize the DSR flows or former VIPs that they still serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Buckets(pub [u64; 16]);
 
@@ -135,19 +135,20 @@ impl std::ops::BitOr for Buckets {
     }
 }
 
-/// A summary of the DSR flows that a node still serves in hash buckets assigned to other nodes. Fixed in size, so it has false positives.
+/// A node's summary of the established DSR flows that it still serves although they now hash to other nodes. The summary has a fixed size,
+/// so it has false positives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeptFlows {
-    /// A bitmask, indexed by hash, of the virtual servers for which the node serves flows in other nodes' hash buckets.
+    /// A hashed bitmask of the Service frontends (VIP and port) for which the node still serves DSR flows that now hash to other nodes.
     pub servers: u64,
-    /// The hash buckets of other nodes in which the reporting node still serves flows.
+    /// The DSR flow-hash buckets that are assigned to other nodes, but in which this node still has established flows.
     pub buckets: Buckets,
-    /// A client IP that the reporting node cannot reply to, because its route to the client does not use the LAN.
+    /// A client IP to which the node cannot send DSR replies, because its route to the client does not use the LAN.
     pub unanswerable: Option<IpAddr>,
 }
 
 impl KeptFlows {
-    /// The report of a node whose flows are unknown: every virtual server and hash bucket may have flows.
+    /// The worst-case summary for a node whose DSR flows are unknown: it may have flows for every VIP, port and flow-hash bucket.
     pub const ALL: Self = Self {
         servers: u64::MAX,
         buckets: Buckets::ALL,
@@ -160,13 +161,14 @@ impl KeptFlows {
 pub struct Lans {
     /// This node's LAN interfaces.
     pub interfaces: Vec<Lan>,
-    /// The subnets of all members.
+    /// The subnets of all nodes that run a ferrolb agent.
     pub subnets: BTreeSet<IpNet>,
     /// The other member nodes, each with the reason, if any, that excludes it from direct forwarding on every LAN.
     pub members: BTreeMap<SmolStr, Option<Exclusion>>,
-    /// The members whose agents run and have programmed their kernels.
+    /// The nodes whose ferrolb agent is running and has programmed its datapath.
     pub current: BTreeSet<SmolStr>,
-    /// Each node's last report of the flows that it serves in other nodes' hash buckets. Requires version 2 of direct forwarding.
+    /// By node name: the established DSR flows that the node still serves although they now hash to other nodes. Only nodes with version 2
+    /// of direct forwarding report these flows.
     pub kept: BTreeMap<SmolStr, KeptFlows>,
     /// The bitmask of routers with which each member node has a BGP session, as in [`crate::bgp::OtherNode`].
     pub routers: BTreeMap<String, u64>,

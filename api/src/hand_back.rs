@@ -18,18 +18,19 @@ pub enum Report {
     /// The node takes no part in handing connections back to a VIP's previous owner.
     #[default]
     Absent,
-    /// The node's agent is starting, so its kernel still has the previous agent's rules.
+    /// The node's agent is starting, so the previous agent's rules for forwarding connections to former VIP owners still apply.
     Starting,
-    /// The node still serves connections to VIPs that it used to own. The VIPs are in these [buckets](bucket).
+    /// The node still serves connections to VIPs that it used to own. Holds the [`bucket`] (last ten bits) of each such VIP.
     Kept(Buckets),
 }
 
-/// A VIP's bucket in hand-back reports: its last ten bits, so up to 1,024 consecutive VIPs have distinct buckets.
+/// A VIP's index in the bitset with which a node reports the former VIPs that it still serves. The index is the VIP's last ten bits, so up
+/// to 1,024 consecutive VIPs do not collide.
 pub fn bucket(address: IpAddr) -> usize {
     (ip_bits(address) % 1024) as usize
 }
 
-/// An interface of another node that takes part in connection hand-back and shares a subnet with this node.
+/// An on-link interface of another node that supports hand-back: forwarding existing connections to a VIP's previous owner.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Neighbour {
@@ -39,32 +40,32 @@ pub struct Neighbour {
     pub mac: [u8; 6],
     /// The names of this node's interfaces in the neighbouring node's subnet.
     pub interfaces: Vec<String>,
-    /// The neighbouring node's latest hand-back report.
+    /// The neighbouring node's latest report on the former VIPs for which it still serves connections.
     pub report: Report,
     /// Whether the neighbouring node's agent is responding.
     pub is_alive: bool,
 }
 
-/// The speaker's view of the other member nodes, as input for connection hand-back.
+/// The local interfaces and neighbouring nodes needed to forward existing connections to a VIP's previous owner (hand-back).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct View {
     /// This node's interfaces.
     pub lans: Arc<Lans>,
-    /// The on-link nodes that take part in connection hand-back, by interface IP.
+    /// The on-link nodes that support forwarding existing connections to a VIP's previous owner, by interface IP.
     pub neighbours: BTreeMap<IpAddr, Neighbour>,
 }
 
 /// The name of the node that announces a VIP, if any.
 pub type Owner = Option<Arc<str>>;
 
-/// The speaker's ends of the channels to the hand-back task.
+/// The speaker's ends of the channels to the hand-back task, which forwards existing connections to a VIP's previous owner.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SpeakerEnds {
     /// The node that announces each VIP.
     pub owners: delta::Sender<IpAddr, Owner>,
-    /// The speaker's view of the other nodes, sent after `owners`. `None` until the speaker has learnt each VIP's owner.
+    /// Publishes the local interfaces and neighbouring nodes, after VIP owners are sent on `owners`. `None` until all VIP owners are known.
     pub view: watch::Sender<Option<Arc<View>>>,
     /// This node's report of the former VIPs for which it still serves connections.
     pub report: watch::Receiver<Report>,
@@ -72,21 +73,22 @@ pub struct SpeakerEnds {
     pub flushed: watch::Receiver<BTreeSet<Arc<str>>>,
 }
 
-/// The hand-back task's ends of the channels to the speaker; see [`SpeakerEnds`].
+/// The channels to the speaker, as held by the task that forwards existing connections to a VIP's previous owner; see [`SpeakerEnds`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct TaskEnds {
-    /// See [`SpeakerEnds::owners`].
+    /// Receives the name of the node that announces each VIP.
     pub owners: delta::Receiver<IpAddr, Owner>,
-    /// See [`SpeakerEnds::view`].
+    /// Receives the local interfaces and neighbouring nodes. `None` until the speaker has learnt each VIP's owner.
     pub view: watch::Receiver<Option<Arc<View>>>,
-    /// See [`SpeakerEnds::report`].
+    /// Publishes the former VIPs for which this node still serves connections.
     pub report: watch::Sender<Report>,
-    /// See [`SpeakerEnds::flushed`].
+    /// Publishes the nodes whose agents are unavailable, and whose nftables rules seem to have been flushed.
     pub flushed: watch::Sender<BTreeSet<Arc<str>>>,
 }
 
-/// Creates the channels between the speaker and the hand-back task. The initial report is `Starting`.
+/// Creates the channels between the speaker and the task that forwards existing connections to a VIP's previous owner. The `report` channel
+/// starts as `Report::Starting`.
 pub fn channels() -> (SpeakerEnds, TaskEnds) {
     let (tell_owners, owners) = delta::channel();
     let (tell_view, view) = watch::channel(None);

@@ -32,7 +32,7 @@ impl Labels {
 impl From<BTreeMap<String, String>> for Labels {
     fn from(map: BTreeMap<String, String>) -> Self {
         if map.is_empty() {
-            // The default value does not allocate.
+            // Empty `Labels` need no heap allocation.
             Self::default()
         } else {
             Self(map.into_iter().map(|(n, v)| (n.into(), v.into())).collect())

@@ -21,8 +21,8 @@ pub struct LegacyConfig {
     pub routes: Vec<Arc<BgpAdvertisement>>,
     /// The ConfigMap's BGP peers and BFD profiles.
     pub peering: Vec<BgpObject>,
-    /// Whether a peer or BFD profile is invalid. All peers and profiles then keep their previous definitions, because
-    /// legacy peers have no names.
+    /// Whether a BGP peer or BFD profile in the legacy ConfigMap is invalid. Legacy peers have no names by which to find one peer's
+    /// previous version, so all peers and profiles then keep their previous versions.
     pub is_peering_broken: bool,
 }
 
@@ -73,8 +73,8 @@ impl LegacyConfig {
         self.advertise();
     }
 
-    /// Lists the layer 2 pools in the advertisement. An empty list would also match IPAddressPools, so without layer 2 pools the list holds
-    /// the empty name, which matches nothing.
+    /// Lists the legacy ConfigMap's layer 2 pools in its L2Advertisement. An empty list would select every pool, so if there are no layer 2
+    /// pools, the list holds one empty name, which matches nothing.
     fn advertise(&mut self) {
         let routed = std::collections::BTreeSet::from_iter(
             self.routes

@@ -5,7 +5,7 @@ pub fn nearest<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
     within(word, known, |letters| letters / 3)
 }
 
-/// The known word within one edit or transposition of `word`. Use this for names that may differ on purpose.
+/// The known word within one edit or transposition of `word`. Use this strict match where unknown names are valid, as in label keys.
 pub fn typo_of<'k>(word: &str, known: &[&'k str]) -> Option<&'k str> {
     within(word, known, |_| 1)
 }

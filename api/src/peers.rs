@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::{mpsc, watch};
 
-/// The maximum number of path probe results queued for the speaker. Further results are dropped.
+/// The maximum number of node-to-node forwarding probe results queued for the speaker. Further results are dropped.
 const MAX_QUEUED_PROBES: usize = 1024;
 
 /// How sure this node is that a peer node has failed.
@@ -36,9 +36,10 @@ pub type Peers = BTreeMap<String, Peer>;
 /// The result of probing whether the LAN carries a client's packet to the named peer and back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathProbe {
-    /// The peer's kernel returned a path probe, which postpones `Down` for [`Peer::node`].
+    /// The named peer's kernel returned a probe packet, which delays declaring that node `Down`.
     Returned(String),
-    /// The peer node is `Up` but returns no path probes, so connection hand-back may fail. The next `Returned` clears this state.
+    /// The named peer is `Up` but returns no probe packets, so connections forwarded to it after a VIP move may fail. The next `Returned`
+    /// clears this state.
     Blocked(String),
 }
 
@@ -47,16 +48,16 @@ pub enum PathProbe {
 pub struct PeerFeed {
     /// The current liveness of each peer node. The initial value is restored from the previous agent.
     pub peers: watch::Receiver<Peers>,
-    /// Sends path probe results to the speaker. Use `try_send`: the speaker may be busy or absent.
+    /// Sends the results of node-to-node forwarding probes to the speaker. Use `try_send`: the speaker may be busy or absent.
     pub probes: mpsc::Sender<PathProbe>,
 }
 
 /// The speaker's end of the peer liveness channels.
 #[derive(Debug)]
 pub struct PeerSource {
-    /// Publishes [`PeerFeed::peers`].
+    /// Publishes the current liveness of each peer node.
     pub peers: watch::Sender<Peers>,
-    /// Receives [`PeerFeed::probes`].
+    /// Receives the results of probing whether the LAN carries client packets to a peer node and back.
     pub probes: mpsc::Receiver<PathProbe>,
 }
 

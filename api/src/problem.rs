@@ -33,8 +33,8 @@ pub struct Problem {
     pub cause: Cause,
     /// The effect of the problem, such as keeping the object's previous version.
     pub consequence: Consequence,
-    /// The fallback that applies until the field is fixed (`Cluster is used`). Ignored if the consequence covers the whole object, and
-    /// empty if the cause already states the fallback.
+    /// Message text for the behaviour until an invalid field is fixed, such as `Cluster is used`. Empty if `cause` already describes that
+    /// behaviour, and not shown if the whole object is rejected.
     pub until: String,
 }
 
@@ -42,7 +42,7 @@ pub struct Problem {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub enum Subject {
-    /// The file or directory in the problem's `origin`, or the input as a whole.
+    /// The problem concerns a manifest file, a directory or the whole configuration source, rather than one object.
     Input,
     /// A single Kubernetes object.
     Object {
@@ -87,7 +87,7 @@ pub enum Part {
     /// The speaker, which announces VIPs.
     #[serde(rename = "speaker")]
     Speaker,
-    /// The protocol by which members agree on IP assignments without a cluster.
+    /// The protocol by which nodes agree on IP assignments when they run without Kubernetes.
     #[serde(rename = "agreement")]
     Agreement,
 }
@@ -103,7 +103,7 @@ pub enum Unreadable {
     File,
 }
 
-/// The quantity that exceeds its limit.
+/// The item that a "too many" error is about: files, objects, problems or endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Excess {
     /// The manifest directory has too many files.
@@ -127,12 +127,12 @@ pub enum Cause {
     },
     /// An object is defined in two places.
     Duplicate {
-        /// The file location of the duplicated object's definition that takes effect.
+        /// The file and line of the definition that is used, for an object that is defined twice.
         first: String,
     },
     /// A file or directory could not be read.
     Unreadable {
-        /// The part of the input that could not be read.
+        /// Whether the manifest directory, a subdirectory or a file could not be read.
         what: Unreadable,
         /// The read error.
         error: String,
@@ -144,7 +144,7 @@ pub enum Cause {
     },
     /// The input exceeds one of ferrolb's limits.
     TooMany {
-        /// The quantity that exceeds the limit.
+        /// Whether there are too many files, objects, problems or endpoints.
         what: Excess,
         /// The limit: only this many files, objects, problems or endpoints are read or reported.
         most: usize,
@@ -156,7 +156,7 @@ pub enum Cause {
     },
     /// A pool that conflicts with another one, or whose addresses are invalid.
     Pool {
-        /// The conflict or error, and its fix.
+        /// A description of the pool's conflict or invalid addresses, with the fix.
         text: String,
     },
     /// A pool contains IPs that already have another owner.
@@ -168,9 +168,9 @@ pub enum Cause {
     },
     /// A Service's request cannot be satisfied.
     Request {
-        /// The machine-readable reason.
+        /// The machine-readable reason why the Service's request cannot be satisfied.
         reason: Reason,
-        /// The human-readable explanation.
+        /// The human-readable reason why the Service's request cannot be satisfied.
         text: String,
     },
     /// A request to the API server failed.
@@ -183,7 +183,7 @@ pub enum Cause {
         /// The problem kind, as one CamelCase word.
         #[serde(default)]
         problem: String,
-        /// The human-readable explanation.
+        /// The human-readable description of the component's problem.
         text: String,
     },
 }
@@ -197,7 +197,7 @@ pub struct Owned {
     pub owner: String,
 }
 
-/// The maximum number of owners listed in one message.
+/// The maximum number of conflicting IP users that one message about a pool lists.
 const MAX_NAMED_OWNERS: usize = 4;
 
 impl Cause {
@@ -221,7 +221,7 @@ pub enum Consequence {
     Rest,
     /// There is no previous configuration, and the defaults are used.
     Defaults,
-    /// All objects from the input keep their previous state.
+    /// All objects keep their last known state while the manifest directory or API watch is unavailable.
     Frozen,
     /// The object or file is ignored.
     Unused,
@@ -289,7 +289,7 @@ impl Problem {
         }
     }
 
-    /// The message prefix: the file, or the reporting component.
+    /// The prefix of the problem's message: the manifest file and line, or else the reporting component.
     fn place(&self) -> String {
         match &self.subject {
             Subject::Part { part, .. } | Subject::Address { part, .. }
@@ -349,7 +349,7 @@ pub fn shown(name: &str) -> String {
 }
 
 impl Consequence {
-    /// The message clause for this consequence, or `None` if the cause already states it.
+    /// The clause that describes a problem's effect, such as "the defaults are used". `None` if the message needs no such clause.
     fn text(self, subject: &Subject) -> Option<&'static str> {
         let is_input = *subject == Subject::Input;
         match self {

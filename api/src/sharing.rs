@@ -13,7 +13,7 @@ pub struct Sharing<'a> {
     pub namespace: &'a str,
     /// The comma-separated namespaces with which the Service may share an IP. Empty or `*` allows all.
     pub admitted: &'a str,
-    /// Which of [`REQUEST_FIELDS`] holds the Service's requested IPs, if any.
+    /// The kube-vip or Cilium annotation (one of [`REQUEST_FIELDS`]) with which the Service requests its IPs, if any.
     pub request_field: Option<&'static str>,
 }
 

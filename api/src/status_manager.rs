@@ -9,12 +9,13 @@ use crate::annotations::{ALLOCATED_FROM, PREFIXES};
 use crate::node_ips::is_marked_for_node_ips;
 use crate::view::Service;
 
-/// The label in a [`Service`] view that names the field manager of its status, unless that is known to be ferrolb or MetalLB. The key is
-/// invalid in Kubernetes, so no user can set it. A new field would break the released struct, and cost memory for every Service.
+/// An in-memory label on a [`Service`] that names the field manager of its status, unless that is ferrolb or MetalLB. The key is invalid in
+/// Kubernetes, so no user can set it. A struct field would break the public API, and cost memory for every Service.
 pub const STATUS_MANAGER: &str = "(status manager)";
-/// The value of [`STATUS_MANAGER`] if the API server has not recorded the writer.
+/// The placeholder name for a field manager that wrote a Service's status but is not recorded in `managedFields`.
 pub const UNKNOWN_MANAGER: &str = "unknown";
-/// The `loadBalancerClass` in the view of a Service that is left to another controller until a takeover. No real Service can have it.
+/// An in-memory `loadBalancerClass` that makes ferrolb skip a Service which it has not yet taken over from another controller. The value is
+/// invalid in Kubernetes, so no real Service has it.
 pub const FOREIGN_CLASS: &str = "(another controller)";
 /// The field manager of ferrolb's controller.
 pub const OWN_MANAGER: &str = "ferrolb-controller";
@@ -36,7 +37,7 @@ struct OwnedFields {
     status: Value,
 }
 
-/// Sets the label [`STATUS_MANAGER`] from the Service's `metadata.managedFields`.
+/// If another load balancer wrote the Service's status, stores that field manager's name in the in-memory label [`STATUS_MANAGER`].
 pub fn set_status_manager(service: &mut Service, managed_fields: &[ManagedFields]) {
     if service.is_load_balancer()
         && let Some(manager) = other_manager(service, managed_fields)
@@ -55,7 +56,8 @@ fn other_manager<'a>(service: &Service, managed_fields: &'a [ManagedFields]) -> 
     let keys = PREFIXES.map(|prefix| format!("f:{prefix}{ALLOCATED_FROM}"));
     let of_pool = keys.map(|key| owners(&|f| f.metadata["f:annotations"][&key].is_object()));
     let names_pool = |manager: &str| of_pool.iter().any(|all| all.contains(&manager));
-    // A field manager that wrote both the IPs and the pool annotation is MetalLB, or restored a backup. The annotation alone may be stale.
+    // A field manager that wrote both the status IPs and `ip-allocated-from-pool` is MetalLB under another name, or a backup restore. The
+    // annotation's presence alone proves nothing, because it may be stale.
     let is_known = |m: &&str| *m == OWN_MANAGER || m.contains("metallb") || names_pool(m);
     if of_status.iter().any(is_known) {
         None

@@ -30,7 +30,7 @@ pub mod memory {
 
     pub fn keep_little() {}
 
-    /// Does nothing and never returns, because callers may treat a return as runtime shutdown.
+    /// A no-op background task, kept for API compatibility. Never returns, because callers may treat a return as runtime shutdown.
     pub async fn tend() {
         std::future::pending().await
     }

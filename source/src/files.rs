@@ -62,7 +62,7 @@ pub struct Settings {
 
 /// The idle polling interval as a multiple of the last scan's duration, which bounds the CPU time spent on a large directory.
 const IDLE_SCAN_FACTOR: u32 = 200;
-/// The cap on the polling interval that `IDLE_SCAN_FACTOR` yields.
+/// The upper limit to which slow scans can stretch the manifest directory's polling interval.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Default for Settings {
@@ -199,7 +199,7 @@ impl FilesSource {
                 None
             }
         };
-        // Rescan soon after a change, even in a large directory.
+        // The polling interval grows with the recorded scan duration. Record zero after a change, so that the next scan comes soon.
         let took = if batch.is_some() {
             Duration::ZERO
         } else {

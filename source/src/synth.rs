@@ -125,7 +125,7 @@ impl Synth {
         }
     }
 
-    /// The pods that become a Service's endpoints, sorted by name. Prefers ready pods if the limit applies.
+    /// The pods that become a Service's endpoints, sorted by name. Keeps ready pods first if the per-Service endpoint limit is exceeded.
     fn endpoints<'s>(&'s self, service: &'s Service) -> Vec<&'s Pod> {
         let size = self.sizes.get(&service.key);
         let Some(limit) = self.limit.filter(|limit| size > Some(limit)) else {

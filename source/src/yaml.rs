@@ -43,7 +43,7 @@ fn options(depth: usize, length: usize) -> serde_yaml::Options {
     let mut budget = serde_yaml::Budget::default();
     let added = length.saturating_mul(ADDED_PER_BYTE).min(MAX_ADDED);
     budget.max_total_scalar_bytes = length.saturating_add(added).max(ADDED_PER_BYTE);
-    // A nested anchor is copied once for each enclosing anchor.
+    // Limit the memory for YAML anchors too, because the parser copies a nested anchor once for each enclosing anchor.
     budget.max_recorded_anchor_bytes = budget.max_total_scalar_bytes;
     budget.max_recorded_anchor_events = MAX_REPLAYED;
     budget.max_depth = depth;
@@ -54,7 +54,7 @@ fn options(depth: usize, length: usize) -> serde_yaml::Options {
     let mut options = serde_yaml::options! {
         budget: Some(budget),
         with_snippet: false,
-        // Otherwise the parser takes only 32 lines of comments before the first item of a list.
+        // With comment events enabled, the YAML parser accepts only 32 comment lines before a list's first item.
         emit_comments: false,
         legacy_octal_numbers: true,
     };

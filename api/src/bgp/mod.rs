@@ -15,15 +15,15 @@ use crate::crd::IpAddressPool;
 use crate::reason::Reason;
 use crate::view::Service;
 
-/// The key of a BGP [`Input`]: a VIP, or `None` for the node's state. Both share one channel, so that they update atomically.
+/// The key of an update to the BGP task: a VIP, or `None` for node-wide state. One channel carries both, so they change atomically.
 pub type InputKey = Option<IpAddr>;
 
-/// An update from the speaker to BGP.
+/// An update that the speaker (the component that announces VIPs) sends to the BGP task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// The state of this node and the other members.
+    /// The BGP configuration and node states on which all routes depend.
     Node(Box<NodeContext>),
-    /// The state of one VIP.
+    /// The pool, Services and eligible nodes of one VIP that BGP may announce.
     Address(Candidate),
 }
 
@@ -49,9 +49,9 @@ pub struct OtherNode {
     pub name: SmolStr,
     /// The node's labels.
     pub labels: Labels,
-    /// Whether the member is alive, and is not being drained at the same time as the local node.
+    /// Whether the other node can take over BGP traffic. False if it is not alive, or if both it and the local node are being drained.
     pub is_active: bool,
-    /// The [`router_bit`] of each router with which the member has a BGP session.
+    /// A bitmask of the routers with which the other node has a BGP session; see [`router_bit`].
     pub routers: u64,
 }
 
@@ -72,6 +72,7 @@ pub struct Candidate {
     /// This node's traffic share (its endpoint count with `externalTrafficPolicy: Local`, otherwise 1), or why it cannot serve the VIP.
     /// With share 0, this node announces the VIP only while none of `nodes` does.
     pub share: Result<u32, Reason>,
-    /// The nodes that the traffic policy lets announce the VIP; if `share` is 0, only those that rank above this node. `None`: all nodes.
+    /// The nodes that the traffic policy lets announce the VIP; `None` means all. If the local node is only a backup (`share` is 0), lists
+    /// only the nodes that are preferred over it.
     pub nodes: Option<BTreeSet<SmolStr>>,
 }

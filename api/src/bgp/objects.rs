@@ -178,8 +178,8 @@ impl BgpObjects {
         all.flatten()
     }
 
-    /// Resolves an advertisement's communities. Fails if an alias is unknown or ambiguous, or if the aggregation length
-    /// exceeds a selected pool.
+    /// Resolves a BGPAdvertisement's community aliases. Fails if an alias is unknown or ambiguous, or if `aggregationLength` would announce
+    /// a prefix wider than a selected pool's range.
     pub fn communities(
         &self,
         advertisement: &BgpAdvertisement,

@@ -212,8 +212,8 @@ impl BgpAdvertisement {
         length.unwrap_or(family.bits())
     }
 
-    /// If aggregated routes would be wider than the widest CIDR in one of the pool's ranges, returns that IP family and
-    /// the minimum valid length.
+    /// Checks `aggregationLength` against `pool`. If an aggregated route would be wider than every CIDR in one of the pool's ranges,
+    /// returns that range's IP family and the minimum valid prefix length.
     pub fn exceeds(&self, pool: &IpAddressPool) -> Option<(Family, u8)> {
         pool.ranges.iter().find_map(|range| {
             let least = range.nets().iter().map(ipnet::IpNet::prefix_len).min()?;

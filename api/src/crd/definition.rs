@@ -8,13 +8,13 @@
 
 use serde_json::Value;
 
-/// The only source of the CRDs. The Helm charts contain copies.
+/// The YAML of all CRDs. This file is authoritative; the Helm charts contain copies.
 const YAML: &str = include_str!("../../../deploy/kustomize/crds/crds.yaml");
 
 /// The maximum number of ranges per pool: enough for a pool of single IPs, but low enough to bound abuse.
 pub const MAX_POOL_RANGES: usize = 4096;
 
-/// The CRDs except those for [`bgp`].
+/// The CRDs that do not concern BGP. The [`bgp`] module has the BGP CRDs.
 pub fn all() -> [Value; 4] {
     of_kinds([
         "IPAddressPool",

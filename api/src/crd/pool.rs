@@ -13,11 +13,11 @@ use crate::{Labels, ObjectKey};
 pub struct ServiceAllocation {
     /// Pools with a lower number are tried first; those with 0 or no number are tried last.
     pub priority: u32,
-    /// The names of the allowed namespaces.
+    /// The names of the namespaces whose Services may use the pool.
     pub namespaces: Vec<String>,
-    /// Label selectors for the allowed namespaces.
+    /// Label selectors for the namespaces whose Services may use the pool.
     pub namespace_selectors: Vec<LabelSelector>,
-    /// Label selectors for the allowed Services.
+    /// Label selectors for the Services that may use the pool.
     pub service_selectors: Vec<LabelSelector>,
 }
 
@@ -42,8 +42,7 @@ pub struct IpAddressPool {
     pub quota: Vec<(String, u32)>,
     /// Whether `ferrolb.io/share-across-namespaces` is `false`, so that only Services in the same namespace may share an IP.
     pub fenced: bool,
-    /// Whether the reserve, quota or reuse-delay annotation is invalid. Every quota is then 0, because it is unknown
-    /// which Service may get an IP.
+    /// Whether the pool's reserve, quota or reuse-delay annotation is invalid. The pool then fails closed: every namespace's IP quota is 0.
     pub closed: bool,
     /// The annotation `ferrolb.io/reuse-delay`: how long a released IP is withheld from other Services.
     pub reuse_delay: Duration,

@@ -32,7 +32,7 @@ pub enum RangeError {
     Single {
         /// The invalid range, quoted for the error message.
         text: String,
-        /// The equivalent /32 or /128 CIDR.
+        /// The /32 or /128 CIDR to suggest in place of the bare IP.
         cidr: String,
     },
     /// The prefix length is not a number or is too long.
@@ -43,9 +43,9 @@ pub enum RangeError {
     Backwards {
         /// The invalid range, quoted for the error message.
         text: String,
-        /// The lower address.
+        /// The lower IP of the reversed range, which should have come first.
         first: IpAddr,
-        /// The higher address.
+        /// The higher IP of the reversed range, which should have come last.
         last: IpAddr,
     },
     /// One end is IPv4, the other IPv6.

@@ -18,7 +18,7 @@ pub(super) struct LocalNetwork {
 }
 
 impl LocalNetwork {
-    /// The local owners of `addr`, in order of precedence.
+    /// The uses of `addr` that this host's interfaces and routes reveal, such as gateway or broadcast address, in order of precedence.
     pub(super) fn owners(&self, addr: IpAddr) -> impl Iterator<Item = Owner> + use<> {
         let owners = [
             self.gateways.contains(&addr).then_some(Owner::Gateway),
@@ -33,7 +33,7 @@ impl LocalNetwork {
         self.interfaces.iter().copied()
     }
 
-    /// Every IP for which `owners` may return an owner.
+    /// Every IP that this host's interfaces and routes show to be in use.
     pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let gateways = self.gateways.iter().copied();
         gateways.chain(self.interfaces()).chain(self.link_ends())

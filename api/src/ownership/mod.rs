@@ -60,7 +60,7 @@ pub struct Ownership {
     api_servers: BTreeMap<(IpAddr, u16), usize>,
     local: LocalNetwork,
     hosts: BTreeMap<IpAddr, LinkAddress>,
-    /// The owners that nodes have reported for single addresses.
+    /// The IP conflicts that nodes have detected, each with the IP's other user, such as a LAN host.
     reported: BTreeMap<IpAddr, Owner>,
     /// Addresses listed in any Service's `spec.externalIPs`.
     externals: BTreeSet<IpAddr>,
@@ -82,7 +82,7 @@ impl Ownership {
         new
     }
 
-    /// The owners of `addr`, in order of precedence.
+    /// Everything that uses or reserves `addr` (Nodes, Services, pods, LAN hosts), in order of precedence.
     pub fn owners(&self, addr: IpAddr) -> impl Iterator<Item = Owner> + '_ {
         let nodes = self.nodes.of(addr);
         let member = self.members.get(&addr);
@@ -118,20 +118,20 @@ impl Ownership {
         of_node.or_else(|| self.cluster_ranges.containing(addr))
     }
 
-    /// Whether a Node or member other than `own` has the IP `addr`.
+    /// Whether `addr` belongs to a node other than the one named `own`, according to Node objects or agents' listen addresses.
     pub fn is_of_another_node(&self, addr: IpAddr, own: &str) -> bool {
         let names = self.nodes.of(addr);
         names.chain(self.members.get(&addr)).any(|name| name != own)
     }
 
-    /// Whether any Node or member has the address.
+    /// Whether `addr` is a node IP, according to Node objects or agents' listen addresses.
     pub fn is_of_a_node(&self, addr: IpAddr) -> bool {
         self.nodes.contains(addr) || self.members.contains_key(&addr)
     }
 
-    /// Whether `pool` lends a node IP or API server IP to Services, by listing it as a single-IP range. Services get
-    /// the IP's free ports, and no node announces it. An IP that only one node reports does not qualify, because the
-    /// other nodes would configure it as a local address.
+    /// Whether `addr` is a node IP or API server IP that `pool` offers to Services by listing it as a single-IP range. Services get the
+    /// IP's free ports, and no node announces it. An IP known only from one node's conflict report does not qualify: the other nodes would
+    /// treat it as an ordinary VIP and configure it locally.
     #[doc(hidden)]
     pub fn is_lent(&self, addr: IpAddr, pool: &IpAddressPool) -> bool {
         let is_alone = |range: &AddressRange| range.first == addr && range.last == addr;
@@ -176,8 +176,8 @@ impl Ownership {
         outside.map(|(addr, (_, key))| (addr, key))
     }
 
-    /// Records that a Service was added, changed or deleted. Returns the affected IPs, except external IPs, which never
-    /// displace another owner.
+    /// Records that a Service was added, changed or deleted. Returns the ClusterIPs and load-balancer IPs that it gained or lost. External
+    /// IPs are not returned, because listing one never takes an IP away from its current user.
     pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>) -> Vec<Place> {
         let Some(service) = old.or(new) else {
             return Vec::new();
@@ -195,7 +195,8 @@ impl Ownership {
         class: Option<&str>,
     ) -> Vec<Place> {
         let foreign = |service: Option<&Service>| {
-            // A VIP that awaits a takeover belongs in its pool, so it must not be reported as a conflict.
+            // `FOREIGN_CLASS` marks a Service that ferrolb has yet to take over from another controller. Its VIP is expected to be in a
+            // ferrolb pool, so the VIP is not a conflict.
             let classed =
                 service.filter(|s| s.load_balancer_class.as_deref() != Some(FOREIGN_CLASS));
             let is_others = classed.is_some_and(|s| s.balancer(class) == Balancer::Other);
@@ -351,7 +352,7 @@ impl Ownership {
         set_entry(&mut self.hosts, addr, host)
     }
 
-    /// Sets or clears the owner that a node reported for `addr`. Returns `addr` if the owner changed.
+    /// Sets or clears the conflicting user of `addr`, such as a LAN host, that a node detected. Returns `addr` if the entry changed.
     pub fn set_found(&mut self, addr: IpAddr, owner: Option<Owner>) -> Vec<Place> {
         set_entry(&mut self.reported, addr, owner)
     }
@@ -374,7 +375,7 @@ impl Ownership {
         })
     }
 
-    /// The exclusive owner of `addr`, if any. A Service loses an IP that has such an owner.
+    /// The active user of `addr` that cannot share it, such as a Node. A Service that has `addr` as its VIP must give it up.
     pub fn evicts(&self, addr: IpAddr) -> Option<Owner> {
         self.owners(addr).find(Owner::is_exclusive)
     }
@@ -426,7 +427,7 @@ impl Ownership {
         ranges.into_iter().chain(single)
     }
 
-    /// The owner that blocks new allocations of this specific IP. Ignores CIDRs, and pods inside a pod CIDR.
+    /// The user of `addr` to report as a conflict with a pool. Ignores CIDRs and the pods inside a pod CIDR, which are reported as ranges.
     fn holder(&self, addr: IpAddr) -> Option<Owner> {
         let is_listed = self.pod_range(addr).is_some();
         let holds = |owner: &Owner| match owner {

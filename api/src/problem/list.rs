@@ -71,7 +71,8 @@ pub fn news(these: &[Problem], others: &[Problem]) -> Vec<Problem> {
     new.collect()
 }
 
-/// The maximum number of log lines per cause. More problems with one cause are merged into a line that names this many extra subjects.
+/// The maximum number of problems with the same cause that get separate log lines. A larger group is logged as one line, which names the
+/// first affected object and this many others.
 const MAX_LINES_PER_CAUSE: usize = 3;
 
 /// Formats problems as log lines, merging large groups with the same cause. Returns at most [`MAX_PROBLEMS`] lines,

@@ -20,7 +20,7 @@ use crate::view::{Endpoint, EndpointPort, EndpointSlice, Protocol, Service, Serv
 #[cfg(test)]
 mod tests;
 
-/// The maximum number of endpoints considered per Service and IP family, summed over its ports' distinct endpoint selections.
+/// The maximum number of endpoints per Service and IP family, summed over its ports. Ports with identical endpoints count once.
 pub const MAX_ENDPOINTS: usize = 100_000;
 
 /// The endpoints of one Service in one family, for each of its ports.
@@ -34,13 +34,14 @@ pub struct Choices<'a> {
 /// The endpoint selection and target ports for one Service port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chosen {
-    /// The index of this port's endpoint selection in [`Choices::shared`].
+    /// The index in [`Choices::shared`] of this Service port's endpoints. Ports with identical endpoints share one entry.
     pub choice: usize,
     /// The target port numbers.
     pub numbers: Numbers,
 }
 
-/// A Service port's sorted, distinct target ports. In a shared endpoint selection, each endpoint's port field is an index into this list.
+/// A Service port's sorted, distinct target ports. Endpoints store an index into this list instead of a port number, so that several
+/// Service ports can share one endpoint list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Numbers(SmallVec<[u16; 4]>);
 
@@ -104,7 +105,7 @@ impl<'a> Choices<'a> {
         }
     }
 
-    /// The distinct endpoint selections that the Service's ports share. [`Numbers::resolve`] gives each endpoint's target port.
+    /// The Service's endpoint sets; ports with identical endpoints share one. [`Numbers::resolve`] gives each endpoint's target port.
     pub fn shared(&self) -> &[Selection<'a>] {
         &self.shared
     }
@@ -120,20 +121,21 @@ impl<'a> Choices<'a> {
         &self.ports
     }
 
-    /// The cap on endpoints per selection, or `None` if the Service is within `MAX_ENDPOINTS`.
+    /// The number of endpoints to which each Service port is truncated, or `None` if the Service is within `MAX_ENDPOINTS`.
     pub fn limited_to(&self) -> Option<usize> {
         self.limited_to
     }
 }
 
-/// The (EndpointSlice port list index, target port index) pairs for a Service port. Ports with equal pairs have the same endpoints.
+/// Identifies a Service port's endpoints. Each pair holds the index of a group of EndpointSlices with identical `ports`, and the index of
+/// the target port that the group uses. Service ports with equal pairs have the same endpoints.
 type Served = Vec<(usize, u16)>;
 
 /// A Service's EndpointSlices, grouped by identical `ports` lists.
 struct Lists<'a> {
-    /// For each port name and protocol: the index of every EndpointSlice port list that has the port, and its target port in that list.
+    /// By port name and protocol: the groups of EndpointSlices that expose the port, as (group index, target port).
     numbers: HashMap<(&'a str, Protocol), Vec<(usize, u16)>>,
-    /// The endpoints for each distinct EndpointSlice port list, with their position across all slices.
+    /// The endpoints of each group of EndpointSlices with identical `ports`. The number is the input order, for choosing among duplicates.
     endpoints: Vec<Vec<(usize, Target<'a>)>>,
 }
 
@@ -170,7 +172,7 @@ impl<'a> Lists<'a> {
         lists
     }
 
-    /// Returns the EndpointSlice port lists that contain `port`, and its distinct target ports.
+    /// Returns the groups of EndpointSlices that expose the Service port, and the port's distinct target ports.
     fn serve(&self, port: &ServicePort) -> (Served, Numbers) {
         let name = (port.name.as_str(), port.protocol);
         let served = self.numbers.get(&name).map_or(&[][..], Vec::as_slice);
@@ -195,7 +197,8 @@ impl<'a> Lists<'a> {
         served.iter().map(|(list, _)| self.of(*list).len()).sum()
     }
 
-    /// Sorts ready and local endpoints first, for truncation. Ties are broken by a per-node hash, so nodes keep different endpoints.
+    /// Sorts ready and local endpoints first, so that they survive truncation at `MAX_ENDPOINTS`. A per-node hash breaks ties, so that
+    /// different nodes keep different endpoints.
     fn put_best_first(&mut self, node: &str) {
         for endpoints in &mut self.endpoints {
             endpoints.sort_by_cached_key(|(_, target)| {
@@ -206,7 +209,7 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// The endpoints of the port lists in `served`, sorted and deduplicated by IP and target port. `most` caps how many are considered.
+    /// The endpoints of the EndpointSlice groups in `served`, sorted and deduplicated by IP and target port. `most` caps how many are read.
     fn targets(&self, served: &Served, most: Option<usize>) -> Vec<Target<'a>> {
         let each = most.map_or(usize::MAX, |most| (most / served.len().max(1)).max(1));
         let mut targets: Vec<(usize, Target<'a>)> = Vec::new();

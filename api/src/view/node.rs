@@ -38,7 +38,8 @@ pub struct Node {
     pub zone: Option<String>,
 }
 
-/// The key in [`Node::labels`] that marks a drain, because the released type cannot get another field. No valid label has this key.
+/// An in-memory key in [`Node::labels`] that records the `ferrolb.io/drain` annotation, because a new `Node` field would break the public
+/// API. The key is invalid in Kubernetes, so no real label has it.
 const DRAINED: &str = "annotation:ferrolb.io/drain";
 
 impl Node {

@@ -151,8 +151,8 @@ pub struct Service {
     pub ingress_ports: Box<[IngressPort]>,
     /// The pool that the load-balancer IPs came from. In a cluster, this is the annotation `ip-allocated-from-pool`.
     pub allocated_from: Option<SmolStr>,
-    /// The Service's position in the order in which Services claimed external IPs or NodePorts, as agreed by the members. Replaces the
-    /// creation time, which manifest files do not have.
+    /// A sequence number, agreed among the nodes, that records which Service requested external IPs or NodePorts first. Replaces
+    /// `creationTimestamp`, which manifest files do not have.
     pub arrival: Option<NonZeroU32>,
     /// `metadata.resourceVersion`. Set only in the controller, because agents would treat every write as a change.
     pub version: Option<NonZeroU64>,
@@ -183,7 +183,8 @@ impl From<ServiceDefinition> for Service {
     }
 }
 
-/// The maximum number of announced externalIPs per Service. Any tenant can list external IPs, and every member stores a claim for each.
+/// The maximum number of announced externalIPs per Service. Any tenant can list external IPs, and every node must track
+/// each IP's announcer.
 pub const MAX_ANNOUNCED_EXTERNAL_IPS: usize = 256;
 
 /// A Service's metadata and spec, without its assigned IPs.

@@ -195,7 +195,7 @@ pub fn client(config: Config) -> Result<Client, kube::Error> {
 const MAX_ERROR_LENGTH: usize = 300;
 /// The reason that `kube` gives for an answer that is not from Kubernetes (`handle_api_errors` in its client).
 const NOT_KUBERNETES: &str = "Failed to parse error data";
-/// The field that a write uses as a precondition, to target one specific object.
+/// The field path of the UID precondition, which stops a write from changing a recreated object with the same name.
 const UID: &str = "metadata.uid";
 
 /// Classifies a failed request. `right` is the RBAC permission that the request needs, such as "list nodes".
@@ -207,8 +207,7 @@ pub fn refusal(error: &kube::Error, right: &str) -> Refusal {
     }
 }
 
-/// Like `refusal`, for a request on a custom resource collection such as "ipaddresspools.metallb.io". HTTP 404 means
-/// that the CRD is missing.
+/// Classifies a failed request on a custom resource collection such as "ipaddresspools.metallb.io". HTTP 404 means that the CRD is missing.
 pub fn refusal_of_custom(error: &kube::Error, right: &str, kind: &str) -> Refusal {
     match error {
         kube::Error::Api(status) => custom_resource_refusal(status, right, kind),
@@ -216,7 +215,7 @@ pub fn refusal_of_custom(error: &kube::Error, right: &str, kind: &str) -> Refusa
     }
 }
 
-/// Like `refused`, but any 404 means a missing CRD: for an API group without CRDs, the API server returns a plain-text 404.
+/// Classifies an error response for a custom resource. Any 404 means a missing CRD, including the plain-text 404 for an unknown API group.
 pub(super) fn custom_resource_refusal(status: &Status, right: &str, kind: &str) -> Refusal {
     match status.code {
         404 => Refusal::UnknownKind {

@@ -36,7 +36,7 @@ pub(super) struct Limits {
 }
 
 impl Default for Limits {
-    /// Matches the API server, which aborts a request after 60 s (`--request-timeout`) and ends a watch on time.
+    /// Default timeouts that match the API server, which aborts a request after 60 s (`--request-timeout`) and a watch at `timeoutSeconds`.
     fn default() -> Self {
         Self {
             silence: Duration::from_secs(30),
@@ -74,7 +74,7 @@ struct Deadline {
     /// The idle timeout for the response body. `None` for a watch, which may be idle.
     silence: Option<Duration>,
     end: Instant,
-    /// The error to report when `end` is reached.
+    /// The timeout error to report when the request's overall deadline passes.
     late: Late,
 }
 
@@ -89,7 +89,7 @@ pub(super) fn parameter<'a>(uri: &'a Uri, name: &str) -> Option<&'a str> {
 }
 
 impl Limits {
-    /// Chooses the deadlines by the request's URI.
+    /// Chooses an API request's deadlines, depending on whether `uri` is a watch or an ordinary request.
     fn of(self, uri: &Uri, now: Instant) -> Deadline {
         if !is_watch(uri) {
             return Deadline {
@@ -204,8 +204,8 @@ impl<B> Answer<B> {
 }
 
 impl Deadline {
-    /// Restarts a watch's deadline when the response begins. The server times a watch from that point, which can be
-    /// late just after its startup.
+    /// Restarts a watch's deadline when the response begins, because the API server counts `timeoutSeconds` from then. An API server that
+    /// has just started can be slow to begin the response.
     fn on_response_start(self, now: Instant) -> Self {
         match self.late {
             Late::Endless(whole) => Self {

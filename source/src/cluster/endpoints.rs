@@ -31,10 +31,11 @@ pub(super) const VARIABLE: &str = "FERROLB_API_SERVERS";
 const CONFIG_MAP: &str = "ferrolb-api-servers";
 /// The maximum number of current API server endpoints to use.
 const MAX_CURRENT: usize = 16;
-/// How many removed API server endpoints are kept. API servers leave the EndpointSlice as a cluster shuts down, and the last one may not
-/// return. Three endpoints include a member of any quorum of five.
+/// How many removed API server endpoints are kept as fallbacks. During a cluster shutdown, the EndpointSlice shrinks to one server, which
+/// may never restart. With two more, at least one known server is up whenever three of five control-plane nodes are.
 const MAX_FORMER: usize = 2;
-/// How often an unchanged API server list is rewritten. The controller cannot read the ConfigMap, which a reinstallation may have emptied.
+/// How often an unchanged API server list is rewritten to its ConfigMap. A reinstallation may empty the ConfigMap, and the controller has
+/// no read access with which to notice that.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(600);
 /// The delay before retrying a failed update of the `ferrolb-api-servers` ConfigMap.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);

@@ -146,7 +146,7 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + 'static> Watcher<K>
     }
 
     async fn verify(&self) -> kube::Result<State<K>> {
-        // A list without a resourceVersion is a consistent read, so an API server with a lagging cache does not look like a restore.
+        // Omit the resourceVersion to get a consistent read. Stale data from an API server's cache would be mistaken for an etcd restore.
         let params = ListParams {
             label_selector: self.config.label_selector.clone(),
             field_selector: self

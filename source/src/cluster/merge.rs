@@ -38,7 +38,7 @@ pub(super) enum WatchEvent {
     Deleted(ObjectKey),
     /// The watch failed; it is being retried.
     Failed(Refusal),
-    /// A failed watch has run without errors for the recovery period.
+    /// A watch that failed earlier has run without errors for `RECOVERY_PERIOD`.
     Recovered,
     /// The API server does not serve this optional kind. Treated as an empty list if nothing was ever listed.
     Unknown(Refusal),
@@ -48,12 +48,12 @@ pub(super) enum WatchEvent {
 struct Watch {
     kind: Kind,
     known: BTreeMap<ObjectKey, Object>,
-    /// The keys in `known` whose objects could be only partly decoded.
+    /// The keys of the cached objects that could be only partly decoded.
     partial: BTreeSet<ObjectKey>,
     /// The objects received so far in the current list or relist.
     list: Option<BTreeMap<ObjectKey, Box<Decoded>>>,
     ready: bool,
-    /// The number of watch errors that count towards `MAX_POOL_FAILURES`.
+    /// The number of API errors for this MetalLB kind. At `MAX_POOL_FAILURES`, an agent stops waiting for the kind's initial list.
     failures: usize,
     /// The watch's current error, if it is failing.
     fault: Option<Refusal>,
@@ -72,7 +72,7 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    /// Creates one watch for each kind, in this order.
+    /// Creates the tracking state for one API watch per kind. A watch is identified by its kind's index in `kinds`.
     pub(super) fn new(kinds: impl IntoIterator<Item = Kind>) -> Self {
         let watch = |kind| Watch {
             kind,
@@ -93,15 +93,15 @@ impl Merge {
         }
     }
 
-    /// Makes the first batch wait until pools can be listed, because the allocator would treat unlisted pools as deleted.
+    /// Makes the initial sync wait until IP pools can be listed, because the allocator would treat unlisted pools as deleted.
     pub(super) fn require_pools(&mut self) {
         self.requires_pools = true;
     }
 
     /// Applies an event from the watch at index `number`.
     pub(super) fn apply_event(&mut self, number: usize, news: WatchEvent) {
-        // A starting API server forbids everything until it has loaded the RBAC roles, so an error counts only after the Services are
-        // listed.
+        // Give up on listing pools only after Services have been listed. Before that, a 403 may only mean that the API server is starting
+        // and has not loaded its RBAC roles.
         let has_services = |w: &Watch| w.kind == Kind::Service && w.ready;
         let may_skip_pools = !self.requires_pools && self.watches.iter().any(has_services);
         let Some(watch) = self.watches.get_mut(number) else {
@@ -142,7 +142,8 @@ impl Merge {
                 let away = |r: &Refusal| matches!(r, Refusal::Unanswered { .. });
                 // Pods only supply weights and grace periods, so a missing RBAC permission or a bad selector must not block traffic.
                 watch.ready |= watch.kind == Kind::Pod && !away(&why);
-                // Traffic does not wait for forbidden BGP kinds either, because the RBAC roles of an earlier version lack them.
+                // A forbidden BGP kind must not block the initial sync, because the RBAC roles of older ferrolb
+                // versions omit the BGP kinds.
                 watch.ready |= watch.kind.is_bgp() && why.lacks_right();
                 if may_skip_pools && is_in_pool_namespace(watch.kind) && !away(&why) {
                     watch.failures += 1;
@@ -236,14 +237,14 @@ impl Merge {
                 return None;
             }
             let consequence = match refusal {
-                // The cluster may simply not have this kind.
+                // A kind that the API server does not serve is optional, so do not warn that its objects are stale.
                 Refusal::UnknownKind { .. } => Consequence::Nothing,
                 _ => Consequence::Frozen,
             };
             let about = Subject::Kind { kind: w.kind };
             Some(Problem::new(about, Cause::Api { refusal }).so(consequence))
         });
-        // Truncate before cloning: a tenant can cause any number of problems, and update them repeatedly.
+        // Only the problems within the reporting limit are cloned below, because a tenant can cause any number of problems, repeatedly.
         let mut watches: Vec<&Watch> = self.watches.iter().collect();
         watches.sort_by_key(|w| list::is_tenants(Some(w.kind)));
         let of_objects = watches.iter().flat_map(|w| w.problems.values().flatten());

@@ -88,8 +88,8 @@ impl ClusterSource {
         source
     }
 
-    /// Like `new`, for an agent, which in a large cluster follows the controller's Node digest instead of watching all [`nodes`]. The first
-    /// batch does not wait for MetalLB objects that the API server refuses to list, because ClusterIPs do not depend on them.
+    /// Starts an agent's API watches. In a large cluster, the agent follows a checksum of all [`nodes`] from the controller instead of
+    /// watching them. The initial sync skips MetalLB kinds that the API server refuses to list, because ClusterIPs do not depend on them.
     pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
         let (sender, events) = mpsc::channel(QUEUE_CAPACITY);
         let mut watches = JoinSet::new();

@@ -59,7 +59,8 @@ impl Decoder {
         }
     }
 
-    /// Sets a Service's `resourceVersion` if requested, and discards Pods that affect no endpoint.
+    /// Post-processes a decoded object: stores a Service's `resourceVersion` if enabled, and drops Pods with a default
+    /// weight and grace period.
     fn finish(&self, mut decoded: Decoded, version: Option<&str>) -> Box<Decoded> {
         if let Some(version) = version.filter(|_| self.versions)
             && let Decoded::Good(object, _) | Decoded::Part(object, ..) = &mut decoded

@@ -58,8 +58,8 @@ pub(super) fn client(
     let others = Builder::new(TokioExecutor::new()).build(connector(dialer));
     let send_once = move |request: Request<Body>| {
         debug!(method = %request.method(), uri = %request.uri(), "request");
-        // A check for an etcd restore must reach the same API server as its watch, and must not wait on an idle connection to a dead
-        // server.
+        // The list that checks for an etcd restore uses the watches' HTTP/2 connection. It must reach the same API server as its watch, and
+        // an idle HTTP/1.1 connection might lead to a dead server.
         if is_watch(request.uri()) || is_verification(request.uri()) {
             watches.request(request)
         } else {

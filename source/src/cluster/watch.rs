@@ -128,7 +128,7 @@ fn missing_after(kind: Kind) -> Option<Duration> {
         Kind::IpAddressPool | Kind::L2Advertisement => Some(Duration::from_secs(5)),
         // ServiceCIDR is built in since Kubernetes 1.33, so there is no CRD to wait for.
         Kind::ServiceCidr => Some(Duration::ZERO),
-        // A cluster without BGP may lack these CRDs, which must not delay the start.
+        // A cluster without BGP may not have the BGP CRDs, so startup does not wait for them.
         _ if kind.is_bgp() => Some(Duration::ZERO),
         _ => None,
     }

@@ -70,7 +70,7 @@ impl Weights {
             .filter_map(|key| self.slices.all.get(key))
         {
             let mut slice = self.weighted(slice);
-            // The slice's trigger time belongs to an earlier change, and would inflate the programming latency metric.
+            // If only a Pod changed, the slice's `last-change-trigger-time` is old, and would inflate the programming latency metric.
             if slice.triggered.is_some() && !changed.contains(&slice.key) {
                 Arc::make_mut(&mut slice).triggered = None;
             }

@@ -6,8 +6,7 @@ use serde_json::Value;
 
 use super::{FieldError, foreign, subject, text};
 
-/// Advice for the user about a YAML document that is not a manifest, is not rendered yet, or holds settings that ferrolb does not read
-/// there.
+/// Advice for a YAML document that ferrolb cannot use: one that is not a manifest, is an unrendered template, or has misplaced settings.
 pub(super) fn of(value: &Value) -> Option<&'static str> {
     let (kind, json) = (text(value, "/kind").unwrap_or_default(), value.to_string());
     let mentions = |words: &[&str]| words.iter().any(|word| json.contains(word));

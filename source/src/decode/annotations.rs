@@ -22,11 +22,11 @@ use super::{FieldError, foreign};
 pub(super) const MAX_ADDRESS_LIST_BYTES: usize = 200;
 /// The maximum length of a Kubernetes object name.
 const MAX_NAME_BYTES: usize = 253;
-/// The maximum length of a sharing key, which is compared verbatim and sent to other nodes.
+/// The maximum length of an IP sharing key (`allow-shared-ip`), which is compared verbatim and sent to other nodes.
 pub(super) const MAX_SHARING_KEY_BYTES: usize = 1024;
 /// The maximum number of unknown annotations reported per object.
 const MAX_UNKNOWN_ANNOTATIONS: usize = 4;
-/// The maximum number of ignored annotations reported per Service. kube-vip defines fewer.
+/// The maximum number of ignored kube-vip or Cilium annotations reported per Service: enough for all that kube-vip defines.
 const MAX_IGNORED_ANNOTATIONS: usize = 32;
 
 /// The `ferrolb.io/` annotations that are valid on a Service.

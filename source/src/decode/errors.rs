@@ -33,7 +33,7 @@ impl Errors {
         self.ok(read).unwrap_or_default()
     }
 
-    /// The first error and the others.
+    /// Splits an object's field errors into the first error and the remaining ones.
     pub(super) fn split(self) -> (Option<FieldError>, Vec<FieldError>) {
         let mut errors = self.0.into_iter();
         (errors.next(), errors.collect())

@@ -46,7 +46,7 @@ pub(super) fn add(
         if key.is_none() && field.contains(KUBE_VIP) {
             key = asked.iter().min().map(|ip| format!("{KUBE_VIP}{ip}"));
         }
-        // kube-vip repeats the first of two addresses in spec.loadBalancerIP.
+        // For a dual-stack request, kube-vip copies the first IP to `spec.loadBalancerIP`. That copy must not override the annotation.
         let is_one_of_two = |ip| asked.len() > 1 && asked.contains(&ip);
         if request.load_balancer_ip.is_none_or(is_one_of_two) {
             request.load_balancer_ip = None;
@@ -88,8 +88,8 @@ pub fn ignored_annotation(key: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether an ignored annotation is for allocation or announcement. The others are for Cilium's proxy, which may run alongside ferrolb
-/// permanently, so `ferrolb status` does not report them.
+/// Whether an ignored kube-vip or Cilium annotation concerns IP allocation or announcement. `ferrolb status` reports only those, because
+/// the rest configure Cilium's service proxy, which may run alongside ferrolb permanently.
 pub(super) fn is_for_load_balancer(key: &str) -> bool {
     key.starts_with(KUBE_VIP) || CILIUM.iter().any(|prefix| key.starts_with(prefix))
 }

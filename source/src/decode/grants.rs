@@ -28,8 +28,8 @@ pub(super) struct Grants {
     pub(super) fenced: bool,
     pub(super) closed: bool,
     pub(super) reuse_delay: Duration,
-    /// Errors for invalid entries. A typo must not lift a restriction, so the pool's previous version stays in use. Without a previous
-    /// version, every quota is 0.
+    /// Errors in the pool's reserve, quota and reuse-delay annotations. A typo must not lift a restriction, so the pool's previous version
+    /// stays in use. Without a previous version, every namespace's IP quota is 0.
     pub(super) errors: Errors,
     /// Annotation warnings that do not block allocation.
     pub(super) notes: Errors,

@@ -14,8 +14,8 @@ pub(super) fn kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldE
     };
     let (given_group, given_version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
     if given_group != group {
-        // Third-party groups reuse these names (Knative's Service, Calico's BGPPeer), so such objects are ignored. For any other name, or
-        // in a Kubernetes or MetalLB group, the apiVersion is a mistake.
+        // Third-party API groups reuse the kind names below (Knative's Service, Calico's BGPPeer), so such objects are ignored. An
+        // unexpected group is an error for any other kind, or if the group belongs to Kubernetes or MetalLB.
         let common = [
             "Service",
             "Node",
@@ -159,13 +159,13 @@ const KINDS: [(&str, &[&str]); 5] = [
     ),
 ];
 
-/// Checks an unsupported kind. A kind that does not exist in its API group is an error, because the typo could hide a
-/// previously loaded object.
+/// Checks a `kind` that ferrolb does not read. A kind that does not exist in its API group is an error: if the typo were ignored, a
+/// previously loaded object would seem to have been deleted.
 fn absent_kind(name: &str, api_version: &str) -> Result<Option<Kind>, FieldError> {
     let group = api_version.rsplit_once('/').map_or("", |(group, _)| group);
     let Some((_, kinds)) = KINDS.iter().find(|(of, _)| *of == group) else {
         absent_group(group, name)?;
-        // Both the kind and the group may be wrong.
+        // The API group is unknown, but the kind may still be a misspelling of a supported kind.
         let meant =
             typo_of(name, &names()).filter(|near| named(near).is_some() && is_familiar(group));
         return meant.map_or(Ok(None), |near| kind(near, api_version));

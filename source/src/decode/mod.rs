@@ -57,7 +57,7 @@ pub struct FieldError {
     pub message: String,
     /// For a type error, the value's location as a JSON pointer (RFC 6901).
     mistyped: Option<String>,
-    /// The fallback that applies until the field is fixed, if the object has no previous version.
+    /// Message text for the behaviour until the invalid field is fixed, such as `Cluster is used`, if the object has no previous version.
     until: &'static str,
 }
 
@@ -83,14 +83,14 @@ impl FieldError {
         self
     }
 
-    /// Sets the fallback that applies until the field is fixed, if the object has no previous version.
+    /// Sets the message text for the behaviour until the invalid field is fixed. Shown only if the object has no previous version.
     pub(crate) fn until_then(mut self, what: &'static str) -> Self {
         self.until = what;
         self
     }
 
-    /// The effect to report for a secondary field error: `main` (the effect of the object's first error) if the field has a fallback value,
-    /// and otherwise `Partial`.
+    /// The effect to report for a field error other than the object's first. An error that names a fallback value inherits `main`, the
+    /// first error's effect, so that a rejected object's message promises no fallback. Any other error gets `Partial`.
     pub(crate) fn secondary_consequence(&self, main: Consequence) -> Consequence {
         match self.until {
             "" => Consequence::Partial,
@@ -166,7 +166,7 @@ pub fn object(value: &Value, default_namespace: &str) -> Decoded {
     object_with(value, default_namespace, METALLB_NAMESPACE)
 }
 
-/// The maximum number of mistyped values to coerce. An object with more is rejected.
+/// The maximum number of wrongly typed values, such as a quoted port number, converted per object. An object with more is rejected.
 const MAX_COERCED_VALUES: usize = 10;
 
 /// Like [`object`], with a different namespace for the ConfigMap of MetalLB 0.9.
@@ -194,7 +194,7 @@ pub fn object_with(value: &Value, default_namespace: &str, metallb_namespace: &s
         Decoded::Part(_, error, notes) | Decoded::Broken(_, error, notes) => (Some(&*error), notes),
         Decoded::Ignored(_) => return decoded,
     };
-    // Report a value only once if it is still invalid after coercion.
+    // Drop the wrong-type warning for a field whose converted value has its own error, so that the field is reported once.
     let told = |mistake: &FieldError| {
         error
             .into_iter()
@@ -229,7 +229,8 @@ fn coerce_value(
             let truth = text.parse::<bool>().ok().map(Value::from);
             let scalar = number.into_iter().chain(truth).find_map(&mut fits);
             scalar.or_else(|| {
-                // serde also reads a struct from a list of its values, so rule out a map before wrapping the string in a list.
+                // A lone string may stand for a one-item list. Skip fields that expect a struct, because serde would
+                // fill one from a list too.
                 let is_map = fits(Value::Object(Default::default())).is_some();
                 (!is_map).then(|| fits(vec![found.clone()].into()))?
             })

@@ -187,7 +187,8 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
     })
 }
 
-/// Merges overlapping ranges in place. Returns (later index, earlier index, identical) for each overlap.
+/// Merges a pool's overlapping ranges in place. Returns, for each overlap, the later and earlier list index and whether
+/// the ranges are equal.
 fn unite(ranges: &mut [Option<AddressRange>]) -> Vec<(usize, usize, bool)> {
     let all = ranges.iter().enumerate();
     let mut order: Vec<(AddressRange, usize)> = all.filter_map(|(i, r)| Some(((*r)?, i))).collect();

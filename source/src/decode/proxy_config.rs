@@ -328,7 +328,7 @@ fn node_port_addresses(list: &[String], errors: &mut Errors) -> NodePortAddresse
 fn cluster_cidrs(list: &str, errors: &mut Errors) -> Vec<IpNet> {
     let mut cidrs: Vec<IpNet> = Vec::new();
     let texts = list.split(',').map(str::trim).filter(|t| !t.is_empty());
-    // Truncation is never silent: among any three entries, one is invalid or repeats an IP family.
+    // Entries beyond the limit need no error of their own: a `clusterCIDR` with more than two entries already gets an error below.
     for text in texts.take(MAX_CLUSTER_CIDRS) {
         let Some(cidr) = errors.ok(net("clusterCIDR", text)) else {
             continue;

@@ -16,9 +16,9 @@ mod tests;
 pub(super) enum Type {
     /// An object: each field name, with the type of its value or list items.
     Fields(&'static [(&'static str, Option<&'static Type>)]),
-    /// A string.
+    /// The field must be a string.
     Text,
-    /// A boolean.
+    /// The field must be a boolean.
     Truth,
     /// The number of a port, or 0.
     Port,
@@ -41,7 +41,7 @@ impl Type {
         found.map(|(_, of)| *of)
     }
 
-    /// Validates a scalar. If the API server would reject the value, returns a message with the fix and the fallback.
+    /// Validates a scalar field. If the API server would reject the value, returns a message with the fix and the behaviour until then.
     pub(super) fn scalar_error(&self, value: &Value) -> Option<String> {
         let shown = match value {
             Value::Bool(_) | Value::Number(_) => value.to_string(),

@@ -162,8 +162,8 @@ pub(super) fn decode(raw: ObjectJson<Spec, Status>, key: ObjectKey) -> Decoded {
     if service_type == Some(ServiceType::LoadBalancer)
         && let Err(error) = foreign::add(&mut request, &annotated, key.namespace())
     {
-        // Only the allocator reports an invalid kube-vip or Cilium annotation, because the Service may belong to another load balancer that
-        // accepts the value.
+        // Store the kube-vip or Cilium annotation error for the allocator to report, instead of warning here: the Service may belong to
+        // another load balancer that accepts the value.
         request.annotations.invalid.get_or_insert(error.to_string());
     }
     let definition = ServiceDefinition {

@@ -46,11 +46,12 @@ pub struct Read {
     pub objects: Vec<Manifest>,
     /// The objects that failed to decode. Their previous versions stay in use.
     pub broken: Vec<(Kind, ObjectKey)>,
-    /// Whether an object could not even be identified. It may be any object that the file had before.
+    /// Whether the file has content whose kind or name is unreadable. Objects missing from the file are then not treated as deleted.
     pub unknown: bool,
     /// Whether the file's extension is a typo of a manifest extension. All its objects are then treated as broken.
     pub misnamed: bool,
-    /// The file's problems, up to one more than the reporting limit. Their reported effects assume that no object has a previous version.
+    /// The file's errors and warnings, up to one more than the reporting limit so that truncation is detectable. Each is worded as if the
+    /// object had no previous valid version to fall back on.
     pub problems: Vec<Problem>,
 }
 
@@ -80,7 +81,8 @@ impl Read {
         }
     }
 
-    /// Adds a problem. If the list is full, a problem with an administrator's object replaces one with a tenant's object.
+    /// Records an error or warning for the file. At the reporting limit, a problem with an administrator's object (such as a pool) evicts
+    /// one with a tenant's object (such as a Service).
     fn report(&mut self, problem: Problem) {
         if self.problems.len() > list::MAX_PROBLEMS {
             let tenants = |p: &Problem| list::is_tenants(p.subject.kind());
@@ -118,8 +120,8 @@ pub fn read(file: &str, namespace: &str, text: &str) -> Read {
     file.read
 }
 
-/// Whether to use `plain`, the document with its Unicode lookalikes replaced: true if it has fewer errors than `written`, or as many but a
-/// different result. Lookalikes in unused text, such as a description, make no difference.
+/// Whether to decode `plain`, a copy of the YAML document `written` with Unicode lookalikes such as curly quotes replaced by ASCII. True if
+/// `plain` has fewer errors, or as many errors but a different result. Lookalikes in fields that ferrolb ignores make no difference.
 fn prefers_ascii_version(plain: &str, written: &str, namespace: &str) -> bool {
     let [plain, written] = [plain, written].map(|document| {
         let mut file = File::new("", namespace, 0);
@@ -187,7 +189,7 @@ impl<'f> File<'f> {
         reader.take(value, "", 0);
         let Some(twice) = twice else { return };
         if let Some(at) = second_object(document) {
-            // The earlier objects in this document were overwritten, so keep their previous state.
+            // Without a `---` separator, the last object's keys overwrote the earlier objects. Do not treat those objects as deleted.
             self.read.unknown = true;
             let error = "another object begins here, and only the last one counts: put a line --- between them".to_owned();
             self.report(
@@ -352,7 +354,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reports warnings, which affect only their own fields.
+    /// Reports field warnings that leave the rest of the manifest object usable.
     fn notes(
         &mut self,
         subject: &Subject,

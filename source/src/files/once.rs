@@ -96,7 +96,7 @@ fn scan_directory(path: &Path) -> io::Result<Scan> {
 fn batch(scan: Scan) -> Batch {
     let batch = Settle::new(Duration::ZERO).step(scan, Instant::now());
     let mut batch = batch.unwrap_or_default();
-    // Derive endpoints as an agent would, to report if they exceed the limit.
+    // Derive EndpointSlices from Pods as an agent would, so that validation reports if there are too many endpoints.
     batch.problems = Synth::default().apply(batch.clone()).problems;
     batch
 }

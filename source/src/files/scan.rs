@@ -93,7 +93,7 @@ pub struct Scanner {
     dir: PathBuf,
     limits: Limits,
     known: BTreeMap<String, CachedFile>,
-    /// How many more file problems the current scan may record. Starts one above the reporting limit.
+    /// How many more manifest errors the current scan may record. Starts one above the reporting limit, so that truncation is detectable.
     problem_budget: usize,
 }
 

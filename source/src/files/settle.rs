@@ -23,7 +23,8 @@ use super::document::Manifest;
 use super::index::{Identity, Index, held};
 use super::scan::Scan;
 
-/// Constant edits to other manifests delay an object's removal by at most this multiple of `Settings::settle`.
+/// An object missing from the manifests is removed once the directory has been unchanged for `Settings::settle`. Continuous edits extend
+/// that wait by at most this factor.
 const MAX_SETTLE_FACTOR: u32 = 5;
 
 /// The tracked state of one object in the manifest directory.
@@ -48,7 +49,7 @@ struct Delivered {
 pub struct Settle {
     settle: Duration,
     entries: BTreeMap<Identity, Entry>,
-    /// Active objects that no file defines, and since when. `None` if the object may be in an unreadable file or subdirectory.
+    /// The loaded objects that have vanished from the manifests, and since when. `None` if the object may be in an unreadable file.
     missing: BTreeMap<Identity, Option<Instant>>,
     /// The problems for objects that are defined in more than one file.
     duplicates: BTreeMap<Identity, Vec<Problem>>,
@@ -57,7 +58,7 @@ pub struct Settle {
     moved: Vec<(Identity, Place)>,
     /// The last scan in which the manifest directory was readable.
     last: Scan,
-    /// Whether the directory has gone missing since the scan in `last`.
+    /// Whether the manifest directory has gone missing since the last successful scan.
     directory_missing: bool,
     /// When the content of the directory last changed.
     changed: Option<Instant>,
@@ -112,7 +113,7 @@ impl Settle {
         self.batch(first, changes, problems)
     }
 
-    /// The manifest files whose unreadable part may still define an active object.
+    /// The manifest files whose previously loaded objects are kept because the file is now misnamed or at least partly unreadable.
     fn files_hiding_objects(&self) -> BTreeSet<&str> {
         let hidden = self.missing.iter().filter(|(_, since)| since.is_none());
         let misnamed = self.last.files.values().filter(|read| read.misnamed);
@@ -122,7 +123,7 @@ impl Settle {
         delivered.map(|d| &*d.origin.file).collect()
     }
 
-    /// Changes the problem's consequence to `Kept` if a previous version stays in use. The file reader cannot determine that.
+    /// Updates a manifest error to say that the object's previous version stays in use, if so. The file parser has no earlier state.
     fn qualify(&self, problem: &mut Problem, hiding: &BTreeSet<&str>) {
         let identity = match &problem.subject {
             Subject::Object { kind, key } => Some((*kind, key.clone())),
@@ -225,7 +226,7 @@ impl Settle {
             }
             changes.extend(upsert(&mut entry.delivered, found));
         }
-        // The object is broken and only in a different file, so assume that its file was renamed.
+        // The object has left its original file and has only an invalid definition elsewhere. Assume a rename, and keep its last version.
         if origin.is_none()
             && let (Some(delivered), Some(file)) =
                 (&mut entry.delivered, (&entry.files).into_iter().next())
@@ -253,7 +254,7 @@ impl Settle {
         }
     }
 
-    /// Removes the objects that have been missing for the settling period.
+    /// Removes the objects that have been missing from the manifests for long enough to rule out an edit in progress.
     fn take_missing(&mut self, now: Instant, changes: &mut Vec<Change>) {
         let mut gone = Vec::new();
         for (identity, missing) in &mut self.missing {

@@ -31,7 +31,7 @@ pub use request::{Failure, ask, get};
 const MAX_START_DELAY: Duration = Duration::from_millis(1200);
 /// The window in which readiness changes are merged into one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
-/// The granularity at which probes are spread over their period. A separate wakeup for each probe would cost as much CPU as the probe.
+/// Readiness probes are staggered in steps of this length, so that they share timer wakeups. A wakeup costs as much CPU as a probe.
 const STEP: Duration = Duration::from_millis(500);
 
 /// A `Source` wrapper that marks endpoints as not ready while they fail their readiness probes.

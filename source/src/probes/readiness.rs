@@ -23,8 +23,8 @@ const MAX_NAMED_FAILURES: usize = 20;
 /// The endpoint readiness that a probe's results imply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// No probe result since the agent started. The previous agent may have served these endpoints, so they stay ready unless others in the
-    /// slice have passed.
+    /// The readiness probe has no result since the agent started. Its endpoints may have had traffic before the restart, so they stay ready
+    /// unless other endpoints in the EndpointSlice have passed their probes.
     Unknown,
     Ready,
     /// The endpoints are not ready. Holds the last probe failure, or `None` for new endpoints that have not failed yet.

@@ -5,14 +5,15 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// How etcd's history relates to the events that a watch has received.
+/// The result of checking whether etcd was restored from a backup since a watch's last event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum History {
     /// etcd's state is consistent with the watch events received so far.
     Same,
     /// etcd's history was rewritten, as by a restore from backup.
     Diverged,
-    /// Inconclusive: the checked object may have changed since. Only a read at the watch's exact resourceVersion can decide.
+    /// The etcd restore check is inconclusive, because the reread object may have changed after the watch's last event. Only a read at the
+    /// watch's exact resourceVersion can decide.
     Unknown,
 }
 
@@ -20,7 +21,7 @@ pub(super) enum History {
 #[derive(Debug, Default)]
 pub(super) struct Position {
     version: String,
-    /// The field selector for the last changed object. `None` if the watch has received no object.
+    /// A field selector for the watch's most recently changed object, which is reread to detect an etcd restore. `None` before any object.
     witness: Option<String>,
     /// The resourceVersion of the last changed object. `None` if that change was a deletion.
     witness_version: Option<u64>,
@@ -36,7 +37,7 @@ impl Position {
         self.version = version;
     }
 
-    /// Records a listed object as the last changed one, if its resourceVersion is the highest so far.
+    /// Remembers the listed object with the highest resourceVersion, which is later reread to detect an etcd restore.
     pub(super) fn record_listed(&mut self, object: &ObjectMeta) {
         if version_of(object) > self.witness_version {
             self.set_witness(object, true);
@@ -60,7 +61,8 @@ impl Position {
         self.witness_version = version_of(object).filter(|_| exists);
     }
 
-    /// Narrows the watch's field selector to the last changed object. Such a list needs no other RBAC permission than the watch's own list.
+    /// The field selector for rereading the most recently changed object in an etcd restore check. Includes the watch's own selector, so
+    /// that the watch's RBAC permissions cover the request.
     pub(super) fn selector(&self, of_watch: Option<&str>) -> Option<String> {
         let terms: Vec<&str> = self
             .witness
@@ -94,7 +96,7 @@ fn version_of(object: &ObjectMeta) -> Option<u64> {
     number(object.resource_version.as_deref()?)
 }
 
-/// The resourceVersions of one resource are ordered numbers (KEP-5504).
+/// Parses a resourceVersion as an integer. KEP-5504 makes these integers comparable within one resource.
 fn number(version: &str) -> Option<u64> {
     version.parse().ok()
 }

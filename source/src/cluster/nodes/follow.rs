@@ -28,18 +28,18 @@ use crate::cluster::list_watch::WatchGroup;
 use crate::cluster::merge::WatchEvent;
 use crate::cluster::watch::{Resource, WatchBackoff};
 
-/// How long the controller's Node digest stays valid. Allows for one missed Lease renewal.
+/// How long an agent waits for the controller's next checksum of all Nodes before it watches Nodes itself. Allows one missed Lease renewal.
 const SILENCE_LIMIT: Duration = Duration::from_secs(35);
-/// How long the controller's digest may differ from the local Node hashes. Either side may briefly be ahead.
+/// How long the controller's checksum of all Nodes may differ from the agent's before the agent relists. Either may briefly be ahead.
 const MISMATCH_LIMIT: Duration = Duration::from_secs(5);
 /// The maximum jitter added to `SILENCE_LIMIT` and `MISMATCH_LIMIT`, so that agents do not all relist Nodes at once.
 const SPREAD_MS: u64 = 10_000;
-/// The timeout for fetching the outdated Nodes that one digest lists.
+/// The timeout for fetching the Nodes that the controller reports as changed.
 const READ_LIMIT: Duration = Duration::from_secs(5);
-/// The minimum time to watch all Nodes after the controller's Node digest expires or mismatches. One list costs about as much as watching
-/// for this long.
+/// The minimum time that an agent watches all Nodes itself after the controller's Node checksum expires or mismatches. Each such fallback
+/// needs a full Node list, which costs about as much as watching for this long.
 const MIN_FALLBACK_DURATION: Duration = Duration::from_secs(300);
-/// The retry delay after RBAC denies access to the Node digest's Lease.
+/// The retry delay after RBAC denies access to the Lease that holds the controller's checksum of all Nodes.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 
 /// The identity of the local agent, for tracking Nodes.
@@ -51,7 +51,7 @@ pub struct Agent {
     pub namespace: String,
 }
 
-/// Sends Node events as watch `number`, in place of a plain Node watch, until the receiver is dropped.
+/// Sends events for all Nodes, tagged with the watch index `number`, until the receiver is dropped. Replaces a plain Node watch.
 pub(in crate::cluster) async fn follow(
     client: Client,
     group: WatchGroup,
@@ -91,10 +91,10 @@ struct Follower {
 }
 
 impl Follower {
-    /// Watches all Nodes until a matching digest arrives at or after `earliest`.
+    /// Watches all Nodes until, at or after `earliest`, the controller publishes a Node checksum that matches the local cache.
     async fn watch_all(&mut self, earliest: Instant) -> Option<Digest> {
         let mut all = Watch::start(&self.client, &self.group, Resource::nodes());
-        // Mark the hashes from any earlier watch as stale.
+        // Mark the cached Node hashes as stale until the new watch has listed all Nodes.
         self.hashes.apply_event(&WatchEvent::ListBegins);
         loop {
             tokio::select! {
@@ -129,7 +129,7 @@ impl Follower {
                 }
                 next = self.digests.next() => {
                     (digest, heard) = (next?, Instant::now());
-                    // A Node that cannot be fetched leaves the digest mismatched.
+                    // A failed Node fetch needs no handling: if the Node checksum stays mismatched, the agent watches all Nodes again.
                     if let Ok(ended) = timeout(READ_LIMIT, self.read_outdated(&digest)).await {
                         ended?;
                     }
@@ -146,7 +146,7 @@ impl Follower {
 
     async fn read_outdated(&mut self, digest: &Digest) -> Option<()> {
         for name in self.hashes.outdated(digest) {
-            // Skip the local Node: the response could overtake events from its watch.
+            // Do not fetch the local Node, which has its own watch: older watch events could arrive after the fetched state.
             if name != self.own
                 && let Ok(news) = Resource::nodes().read(&self.client, &name).await
             {
@@ -186,8 +186,8 @@ fn translate_node_event(
     None
 }
 
-/// Streams the Node digests written from now on. Skips the initially listed digest, whose controller may be long gone. Makes no request
-/// until polled.
+/// Streams the Node checksums that the controller writes to its Lease from now on. Skips the Lease's initial value, whose writer may be
+/// long gone. Makes no request until polled.
 fn digests(group: &WatchGroup, leases: Api<Lease>) -> BoxStream<'static, Digest> {
     let config = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
     let events = group.watch(leases, config).backoff(WatchBackoff::default());

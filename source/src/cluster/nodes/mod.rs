@@ -26,11 +26,12 @@ use super::list_watch::WatchGroup;
 use super::merge::WatchEvent;
 use super::watch::{self, Resource};
 
-/// The name of the Lease that holds the Node digest, in the agents' namespace.
+/// The name of the Lease, in the agents' namespace, in which the controller publishes its checksum of all Nodes.
 pub const LEASE: &str = "ferrolb-node-digest";
-/// The smallest cluster that uses the Node digest. Below this size, Lease renewals would cause more events than Node updates do.
+/// The smallest cluster in which agents watch a Lease with a checksum of all Nodes, instead of the Nodes themselves. In a smaller cluster,
+/// Lease renewals would cause more events than Node updates do.
 pub const MIN_NODES: usize = 32;
-/// The interval at which the controller republishes an unchanged Node digest.
+/// The interval at which the controller republishes an unchanged checksum of all Nodes.
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A watch that ends when it is dropped.

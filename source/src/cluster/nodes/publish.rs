@@ -1,4 +1,4 @@
-//! The controller's side: watches the Nodes and writes their digest.
+//! Watches all Nodes in the controller, and publishes their checksum (the Node digest) in a Lease for the agents.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use crate::cluster::endpoints::VARIABLE;
 /// The token of a pod's service account. kube-proxy's kubeconfig refers to the same file.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
-/// The addresses with which an in-cluster client orders its fallback API server endpoints.
+/// The configured API server address and the `kubernetes` ClusterIP, which decide the order in which a pod tries API server endpoints.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cluster) struct Fallbacks {
     /// The configured API server's IP and port. `None` if its URL has a hostname.

@@ -36,7 +36,7 @@ struct Spec {
     keepalive_time: Option<String>,
     connect_time: Option<String>,
     node_selectors: Option<Vec<SelectorJson>>,
-    /// This and `password_secret` accept any type, because serde's type errors would quote the password.
+    /// `password` and `password_secret` accept any JSON type, because serde's type errors would quote the password.
     #[serde(default)]
     password: Value,
     #[serde(default)]
