@@ -39,8 +39,8 @@ pub(crate) fn is_connected(interfaces: &Interfaces, router: IpAddr) -> bool {
     interfaces.iter().flatten().any(|net| net.contains(&router))
 }
 
-/// Updates the next hop of the other family in [`LocalEnd::next_hops`] from the interface of the connection. The current one is kept while
-/// it exists, because a router hashes connections anew when a next hop changes.
+/// Updates the next hop for the IP family that the BGP connection does not use, from the addresses of the connection's interface. The
+/// current next hop is kept while it exists, because a router rehashes connections when a next hop changes.
 pub(crate) fn renew_next_hops(next_hops: &mut Vec<IpAddr>, interfaces: &Interfaces) {
     let Some(&local) = next_hops.first() else {
         return;

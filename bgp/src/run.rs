@@ -64,8 +64,8 @@ pub struct Wiring {
     pub snapshot: watch::Sender<Snapshot>,
     /// The routers with which this node and the other nodes have a BGP session.
     pub routers: Sessions,
-    /// The raised hold time for each router, initialised from the previous agent. A router that rejects an offered hold time drops the
-    /// routes that it kept for a graceful restart.
+    /// The longer BGP hold time for each router that rejected the default. Persists across agent restarts, because another rejection would
+    /// make the router drop the routes that it kept for a graceful restart.
     pub hold_times: watch::Sender<HoldTimes>,
     /// The routers that BFD should watch. When this sender is dropped, BFD signals AdminDown.
     pub watched: watch::Sender<bfd::Peers>,

@@ -93,7 +93,8 @@ pub struct RouteStatus {
     pub peers: Arc<[SmolStr]>,
     /// The BGP peers to which the VIP's route is currently announced.
     pub announced_to: Arc<[SmolStr]>,
-    /// Why no peer gets the route from this node, as a reason that every version can read. See [`RouteStatus::reason`].
+    /// Why no BGP peer gets the VIP's route from this node, limited to reasons that older ferrolb versions can parse.
+    /// [`RouteStatus::reason`] has the exact reason.
     pub withheld: Option<Reason>,
     /// The exact reason for withholding the route, if `withheld` holds only a substitute for older ferrolb versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]

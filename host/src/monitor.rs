@@ -186,7 +186,7 @@ struct Relay {
     skipped: Option<u32>,
     /// The gateways delivered since the last dump began. Suppresses duplicates, because many routes share a gateway.
     gateways: BTreeSet<IpAddr>,
-    /// The changes delivered during the current resync. They are replayed onto its dumps, which may be older.
+    /// The interface, address and gateway changes delivered while a netlink dump runs. They are replayed onto the dump, which may be older.
     during_resync: Option<Vec<LinkChange>>,
     to_links: UnboundedSender<LinkChange>,
     to_gateways: UnboundedSender<LinkChange>,

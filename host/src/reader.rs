@@ -127,7 +127,7 @@ impl Reader {
             let others = into.iter().filter(|link| !which.skips(link));
             others.map(|link| link.index).collect()
         } else {
-            // Index 0 selects all interfaces.
+            // Interface index 0 makes the netlink dump cover all interfaces.
             vec![0]
         };
         for index in indexes {

@@ -145,7 +145,7 @@ pub async fn rp_filter_drops(
         io::Result::Ok(value.trim() != "0")
     };
     let index = if_nametoindex(&name::bytes(interface)[..])?;
-    // If the bind succeeds, `client` is a local IP, and its packets never arrive on the interface.
+    // Nothing is dropped if `rp_filter` is off, or if `client` is a local IP (the bind succeeds), whose packets never use the interface.
     if !(filters("all")? || filters(interface)?) || UdpSocket::bind((client, 0)).is_ok() {
         return Ok(false);
     }

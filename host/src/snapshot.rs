@@ -73,7 +73,7 @@ pub enum LinkChange {
     AddressGone(u32, IpNet),
     /// A route or nexthop object uses this gateway IP.
     Gateway(IpAddr),
-    /// The full state, from a resync that makes up for lost notifications.
+    /// A full snapshot of interfaces, addresses and gateways, dumped again to make up for lost netlink notifications.
     All(HostSnapshot),
 }
 

@@ -62,7 +62,7 @@ pub fn abort(connections: &[Connection]) -> io::Result<()> {
     for Connection { socket } in connections {
         match diag::destroy(&mut channel, TCP, socket) {
             Outcome::Done => {}
-            // The connection has ended meanwhile.
+            // The TCP connection has already closed, so there is nothing to abort.
             Outcome::Refused(e)
                 if matches!(e.raw_os_error(), Some(libc::ENOENT | libc::ESTALE)) => {}
             Outcome::Refused(error) => return Err(error),

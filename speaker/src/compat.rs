@@ -1,4 +1,4 @@
-//! Released items that ferrolb itself does not use. Other modules only re-export them at their released paths.
+//! Public items that ferrolb no longer uses, kept for API compatibility. Other modules re-export them at their original paths.
 
 pub mod loopback;
 pub(crate) mod machine;

@@ -14,7 +14,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of IPs listed in one log line.
 const MAX_NAMED_ADDRESSES: usize = 5;
 
-/// Addresses by cause that have not been logged yet.
+/// The IPs that are waiting to be logged, grouped by cause.
 #[derive(Debug)]
 pub(crate) struct AddressLog<C> {
     waiting: BTreeMap<C, BTreeSet<IpAddr>>,

@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 /// of them.
 const MAX_ROUTERS: usize = 16;
 
-/// The reports of the other live members. Those of older versions send none.
+/// The other live nodes' reports on how well they can serve traffic. Older ferrolb versions send none.
 pub(crate) type Reports = BTreeMap<NodeName, MemberReport>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,9 +34,10 @@ pub(crate) struct MemberReport {
 /// The results of a member's pings to pods. Each mask has one [`node_bit`] per node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct PodReport {
-    /// The nodes whose pods do not reply. A bit makes the other members ping those pods at once.
+    /// A bit mask of the nodes whose pods do not answer the reporting node's pings. Receivers ping those pods at once.
     pub missed: u64,
-    /// A mask of the other nodes whose pods reply to this member but not to another one. A bit that a silent node shares is never set.
+    /// A bit mask of the nodes whose pods answer the reporting node's pings although another node gets no reply. Nodes can hash to the same
+    /// bit, which stays clear if the pods of any of them are silent.
     pub reached: u64,
     pub misses_own: bool,
 }
@@ -44,7 +45,7 @@ pub(crate) struct PodReport {
 /// The state of a cordoned node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cordon {
-    /// Hand-back works, so TCP connections survive if a VIP leaves this node.
+    /// Whether TCP connections survive if a VIP leaves this node, because the new owner can forward them back here.
     pub can_hand_back: bool,
 }
 
@@ -88,7 +89,7 @@ impl MemberReport {
                 *word = r.u64()?;
             }
         }
-        // Reports of version 0.2.0 end here.
+        // The remaining fields are optional, because ferrolb 0.2.0 does not send them.
         if let Ok(reached) = r.u64() {
             report.pods.reached = reached;
             report.boot = Some(r.u64()?).filter(|boot| *boot != 0);

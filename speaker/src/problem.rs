@@ -190,7 +190,7 @@ pub enum Problem {
         /// How long this node's VIPs may go unanswered if it fails, in milliseconds.
         failover_ms: u64,
     },
-    /// The other service proxy on this node is not serving traffic.
+    /// The external service proxy on this node, such as kube-proxy, is not serving traffic.
     Unserved {
         /// This node's name.
         node: String,
@@ -210,7 +210,7 @@ pub enum Problem {
     KernelAnswers {
         /// One of the affected Service IPs.
         address: IpAddr,
-        /// The interface on which the other proxy has put the Service IPs.
+        /// The interface on which the external service proxy has put the Service IPs.
         interface: String,
     },
     /// A member sent an out-of-range incarnation, epoch or version.
@@ -221,7 +221,7 @@ pub enum Problem {
         field: String,
         /// The out-of-range counter value that the member sent.
         said: u64,
-        /// The largest value that would have been accepted.
+        /// The largest value of the protocol counter that would have been accepted.
         bound: u64,
     },
 }

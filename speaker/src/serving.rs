@@ -146,7 +146,8 @@ pub(crate) fn reaches_endpoints(
                 }
             }
         }
-        // A terminating endpoint is not pinged, so it does not make up for a ready one.
+        // If a ready endpoint is unreachable, require another ready one. Terminating endpoints are not pinged, so they may be unreachable
+        // too.
         if misses_ready {
             reaches_ready
         } else {

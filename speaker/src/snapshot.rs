@@ -43,16 +43,16 @@ pub struct Snapshot {
     pub lans: Option<Arc<Lans>>,
 }
 
-/// Why ARP is used instead of hellos for some members. Not a problem, because their VIPs are still served.
+/// Why ARP is used instead of hello (LAN discovery) frames for some members. Not a problem, because their VIPs are still served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Note {
-    /// These members run a version that has no hellos.
+    /// These members run a version that has no hello (LAN discovery) frames.
     OlderMembers(Vec<String>),
-    /// These members are on the LAN of an interface, and their hellos do not arrive.
+    /// These members are on the LAN of an interface, and their hello (LAN discovery) frames do not arrive.
     NoHellos {
-        /// The local interface on which the hellos are missing.
+        /// The local interface on which the hello (LAN discovery) frames are missing.
         interface: String,
-        /// The members whose hellos are missing.
+        /// The members whose hello (LAN discovery) frames are missing.
         members: Vec<String>,
     },
 }
@@ -91,7 +91,7 @@ pub enum Status {
     Alive,
     /// The member's agent is briefly away, and the member keeps its VIPs.
     Held,
-    /// Declared dead.
+    /// The failure detector has declared the node dead.
     Dead,
 }
 
@@ -163,7 +163,7 @@ pub struct Conflict {
     pub mac: String,
     /// The known member that has `mac`, if any.
     pub member: Option<String>,
-    /// Whether this node receives messages from `member`.
+    /// Whether the conflicting host is a cluster node whose messages reach this node.
     pub heard: bool,
     /// The UDP port for member traffic.
     pub port: u16,
@@ -182,7 +182,7 @@ pub struct Counters {
     pub received: u64,
     /// Datagrams dropped: not authentic, replayed, or from strangers.
     pub dropped: u64,
-    /// ARP, NDP and hello frames that could not be sent.
+    /// ARP, NDP and hello (LAN discovery) frames that could not be sent.
     pub failed: u64,
     /// VIPs that this node took over because their announcer was gone or could no longer serve.
     #[serde(default)]

@@ -38,7 +38,7 @@ pub(crate) struct State {
     class: Option<String>,
     services: BTreeMap<ObjectKey, Arc<Service>>,
     by_address: BTreeMap<IpAddr, SmallSet<ObjectKey>>,
-    /// The externalIPs, none of which is in `by_address`.
+    /// The Services' externalIPs, excluding IPs that are also load-balancer IPs.
     external_ips: ExternalIps,
     /// Who else answers for externalIPs on the LAN.
     answerers: BTreeMap<IpAddr, Owner>,
@@ -49,7 +49,7 @@ pub(crate) struct State {
     /// Addresses that wait until another proxy serves the first endpoint on this node.
     awaiting_health_check: BTreeSet<IpAddr>,
     nodes: BTreeMap<String, Arc<Node>>,
-    /// The IPs used by nodes, members, subnets and gateways. The allocator checks all other owners.
+    /// The IPs that nodes, subnets and gateways use, and that must not be announced as VIPs. The allocator checks all other IP conflicts.
     ownership: Ownership,
     pools: Arc<Pools>,
     previous: PreviousPools,
@@ -330,13 +330,13 @@ impl State {
         self.awaiting_health_check.insert(address);
     }
 
-    /// Marks the other proxy's health check for `address` as finished.
+    /// Marks the external service proxy's health check for `address` as finished.
     pub(crate) fn end_health_check(&mut self, address: IpAddr, dirty: &mut Dirty) {
         self.awaiting_health_check.remove(&address);
         dirty.add([address]);
     }
 
-    /// Whether the VIP is waiting for the other proxy's health check.
+    /// Whether the VIP is waiting for the external service proxy's health check.
     pub(crate) fn awaits_health_check(&self, address: IpAddr) -> bool {
         self.awaiting_health_check.contains(&address)
     }
@@ -427,7 +427,7 @@ impl State {
             self.pools.named(name)
         };
         let given = self.services(address).find_map(from);
-        // Pools may overlap. The allocator has decided which of them has the address.
+        // Pools may overlap, so prefer the pool from which the Service's IP was allocated.
         if given
             .as_ref()
             .is_some_and(|given| given.pool.contains(address))

@@ -87,7 +87,7 @@ impl Watched {
         }
         if let (Some(packet), Ok(sender)) = (self.session.tick(now, random::number()), &self.sender)
         {
-            // A packet that cannot be sent is lost, as it could be on the network.
+            // Ignore send errors: BFD tolerates a lost packet.
             let _ = sender.send_to(
                 &packet.encode(),
                 (peer, socket::port(self.settings.is_multihop)),

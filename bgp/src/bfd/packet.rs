@@ -60,7 +60,7 @@ impl Packet {
         ]);
         let [tx, rx] = [self.desired_min_tx, self.required_min_rx]
             .map(|time| u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
-        // The last word is Required Min Echo RX Interval. Zero refuses echo packets.
+        // The BFD packet's last 32-bit word is Required Min Echo RX Interval. Zero refuses echo packets.
         [
             head,
             self.my_discriminator,

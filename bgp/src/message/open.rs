@@ -66,8 +66,8 @@ impl Open {
             let mut value = Vec::from(
                 (self.restart_time | if has_restarted { RESTART_STATE } else { 0 }).to_be_bytes(),
             );
-            // Forwarding State is always set: a node connects only once its datapath is programmed, so its stale routes work until
-            // End-of-RIB.
+            // Always set graceful restart's Forwarding State bit: this node connects only once its datapath is programmed, so the router
+            // can keep using the stale routes until End-of-RIB.
             value.extend(
                 self.families
                     .iter()

@@ -31,7 +31,7 @@ const IGP: u8 = 0;
 const AS_SEQUENCE: u8 = 2;
 /// The type and subtype of the link bandwidth community, in the transitive form that routers understand.
 const LINK_BANDWIDTH: [u8; 2] = [0x00, 0x04];
-/// The link bandwidth for each endpoint, in bytes a second: 1 Mbit/s.
+/// The bandwidth that each endpoint adds to a route's BGP link bandwidth community, in bytes per second: 1 Mbit/s.
 const BANDWIDTH_PER_SHARE: f32 = 125_000.0;
 const DEFAULT_LOCAL_PREF: u32 = 100;
 /// The maximum size of an UPDATE without its attributes and prefixes: the header, two length fields, and the start of MP_REACH_NLRI.

@@ -40,8 +40,8 @@ const SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
 const USUAL_HOLD_TIME: u16 = 90;
 /// The hold times to offer if the BGPPeer sets none. Each refusal by the router selects the next one.
 const HOLD_TIMES: [u16; 3] = [9, USUAL_HOLD_TIME, 240];
-/// The KEEPALIVE interval with the shortest default hold time. It is short because a node that can no longer receive still gets one more
-/// KEEPALIVE through, which extends the life of its routes.
+/// The KEEPALIVE interval with the shortest default hold time. A node that can no longer receive still sends one more KEEPALIVE, which
+/// restarts the router's hold timer. So a short interval makes the router drop that node's routes sooner.
 const DEFAULT_KEEPALIVE_TIME: Duration = Duration::from_secs(1);
 
 /// The settings that a BGP session is opened with. Changing one restarts the session.

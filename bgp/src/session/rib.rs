@@ -77,7 +77,8 @@ impl Rib {
             for prefix in
                 std::iter::from_fn(|| self.pending.pop_first()).take(MAX_PREFIXES_PER_STEP)
             {
-                // Announcements come first, because an aggregate may replace the withdrawn prefixes.
+                // Sort announcements before withdrawals, so that the router has a new aggregate route before it loses the prefixes that it
+                // replaces.
                 let attributes = std::cmp::Reverse(self.routes.get(&prefix));
                 groups
                     .entry((attributes, Family::of(prefix.addr())))

@@ -101,7 +101,7 @@ impl<'a> Iterator for Attributes<'a> {
         let Some(value) = rest.get(HEADER..length) else {
             return Some(Err(Malformed("invalid attribute length")));
         };
-        // The padding of the last attribute may be missing.
+        // The padding of the last netlink attribute may be missing.
         self.rest = rest.get(length.next_multiple_of(HEADER)..).unwrap_or(&[]);
         let kind = u16::from_ne_bytes([k0, k1]) & NLA_TYPE_MASK;
         Some(Ok((kind, value)))

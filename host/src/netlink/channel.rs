@@ -279,7 +279,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
                 if let Answer::Result(result) = answer {
                     due.remove(&index);
                     if index == 0 {
-                        // No more replies follow an error for the batch header.
+                        // An error for the nf_tables batch header rejects the whole transaction, so expect no more replies.
                         due.clear();
                     }
                     errors.extend(result.map(|e| (index, e)));

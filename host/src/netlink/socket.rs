@@ -11,7 +11,8 @@ use nix::sys::socket::sockopt::{RcvBufForce, SndBuf, SndBufForce};
 
 /// The size of the buffer for one datagram. Only pages that are written become resident.
 const MAX_DATAGRAM_BYTES: usize = 256 << 10;
-/// Room for one nftables transaction in the send buffer (about 50,000 set elements), and for one error per message in the receive buffer.
+/// The netlink socket buffer size: room for one nftables transaction in the send buffer (about 50,000 set elements), and for one error per
+/// message in the receive buffer.
 const SOCKET_BUFFER_BYTES: usize = 8 << 20;
 
 /// Carries netlink datagrams to the kernel and back.
@@ -100,7 +101,7 @@ impl Socket for NetlinkSocket {
     }
 
     fn reopen(&mut self) -> io::Result<()> {
-        // A thread that has changed its network namespace would open the socket in the wrong one.
+        // Refuse to reopen the netlink socket if this thread has changed network namespace: the new socket would be in the wrong namespace.
         if self.namespace.is_none() || self.namespace != namespace() {
             return Err(io::Error::other(
                 "this thread is in another network namespace",

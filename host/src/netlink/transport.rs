@@ -19,9 +19,9 @@ pub(super) fn is_overrun(error: &io::Error) -> bool {
 pub(super) struct Transport<S> {
     socket: S,
     name: &'static str,
-    /// The sequence number of the first request in the last datagram.
+    /// The sequence number of the first netlink request in the last datagram sent.
     first: u32,
-    /// The number of requests in the last datagram.
+    /// The number of netlink requests in the last datagram sent.
     count: u32,
     buffer: Vec<u8>,
 }

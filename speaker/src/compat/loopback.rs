@@ -25,8 +25,8 @@ pub async fn keep(address: IpAddr, lifetimes: watch::Receiver<Option<Duration>>)
     .await
 }
 
-/// Like [`keep`], and also aborts the connections to `ports` after the VIP moves. `holdings` must change only under the lock of
-/// `lifetimes`.
+/// Keeps the control-plane VIP on loopback like [`keep`], and also aborts the TCP connections to `ports` after the VIP moves. Change
+/// `holdings` only while holding the lock of the `lifetimes` channel.
 pub async fn keep_and_reset(
     address: IpAddr,
     ports: &[u16],

@@ -1,4 +1,4 @@
-//! The ownership state machine, driven by the released set of events.
+//! A wrapper that keeps the VIP ownership state machine's public API compatible with earlier releases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,12 +14,12 @@ use crate::ownership::timers::Timers;
 /// An input to the VIP ownership state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Time passes. Due at [`Machine::next_wakeup`], and only after the receive queue was emptied. All decisions are taken
-    /// here, so that none is taken while a message that refutes it is still queued.
+    /// A timer tick for the VIP ownership state machine. Due at [`Machine::next_wakeup`], and only after the receive queue was emptied. All
+    /// decisions are taken here, so that none is taken while a message that refutes it is still queued.
     Tick,
     /// A message from a known node (the transport has authenticated the sender).
     Received {
-        /// The sender.
+        /// The node that sent the message.
         from: NodeName,
         /// The decoded ownership message.
         message: Message,
@@ -29,8 +29,8 @@ pub enum Event {
     Refused(NodeName),
     /// The kernel of this member's node answered a [`Action::KernelPing`].
     KernelAnswered(NodeName),
-    /// The VIPs that this node may announce: known, with an endpoint, programmed, with an interface. Send the first set only after the
-    /// first programming pass: until then other members use this node's previous set.
+    /// The VIPs that this node may announce. Send the first set only after the proxy's first sync: until then, other nodes use the set from
+    /// before this agent restarted.
     Eligible(BTreeSet<IpAddr>),
     /// VIPs that this node became, or ceased to be, eligible to announce. Redundant entries are allowed.
     EligibleMoved(Moved),
@@ -38,7 +38,7 @@ pub enum Event {
     Addresses(Moved),
     /// The VIPs that this node's previous agent left on its interfaces. Send this event before the first tick.
     Inherited(BTreeSet<IpAddr>),
-    /// All nodes that exist, with or without this one.
+    /// The names of all nodes in the cluster. Including this node is optional.
     Known(BTreeSet<NodeName>),
     /// The changed node preference weights, by VIP. `None`: the VIP's advertisements prefer no node.
     Preferred(BTreeMap<IpAddr, Option<Weights>>),
@@ -46,15 +46,15 @@ pub enum Event {
     Drain(bool),
     /// Whether this node requests an even spread of VIPs across nodes. The leader moves VIPs while any member requests this.
     Balance(bool),
-    /// A frame from another host arrived from the LAN. It matters only if [`Machine::listens`].
+    /// A frame from another LAN host arrived, which proves that this node can receive. Needed only while [`Machine::listens`] is true.
     Overheard,
     /// This member answered on the LAN for a VIP that it announces ([`Action::AskOwner`]).
     OwnerAnswered(NodeName),
     /// Whether the interface for member traffic has a carrier. Initially true.
     Plugged(bool),
-    /// The answer to [`Action::Call`] if no LAN host is known to probe, so that silence proves nothing.
+    /// No LAN host is known for the ARP or NDP probe that [`Action::Call`] requested, so a missing reply does not prove a receive failure.
     Nobody,
-    /// The agent is about to stop and must say goodbye. No event follows.
+    /// The agent is about to stop and must notify the other nodes. No event follows.
     Stop,
 }
 
@@ -104,12 +104,12 @@ impl Machine {
         self.0.step(event.into(), clock, out);
     }
 
-    /// When `Event::Tick` is due, measured from the origin of time. Not later than `now` if a decision is pending.
+    /// When the next `Event::Tick` is due, on the same clock as `Clock::now`. Due immediately if a decision is pending.
     pub fn next_wakeup(&self) -> Duration {
         self.0.next_wakeup()
     }
 
-    /// Whether to answer an ARP request (or a neighbour solicitation) for `addr` that arrives now (rule 12).
+    /// Whether to answer an ARP request (or a neighbour solicitation) for `addr` that arrives now (rule 12 in docs/design/protocol.md).
     pub fn may_answer(&self, addr: &IpAddr, now: Duration) -> bool {
         self.0.may_answer(addr, now)
     }
@@ -188,7 +188,8 @@ impl Machine {
         self.0.me()
     }
 
-    /// Whether this node has learnt the other nodes' VIP claims (rule 11). Until then it announces no VIP and chooses no owner.
+    /// Whether this node has learnt the other nodes' VIP ownership claims (rule 11 in docs/design/protocol.md). Until then it announces no
+    /// VIP and chooses no owner.
     pub fn is_settled(&self) -> bool {
         self.0.is_settled()
     }
@@ -208,12 +209,12 @@ impl Machine {
         self.0.multiplier()
     }
 
-    /// Whether this node has detected that it receives no network traffic (rule 13).
+    /// Whether this node has detected that it receives no network traffic (rule 13 in docs/design/protocol.md).
     pub fn cannot_receive(&self) -> bool {
         self.0.cannot_receive()
     }
 
-    /// Whether this node has detected that its messages do not reach other members (rule 14).
+    /// Whether this node has detected that its messages do not reach other members (rule 14 in docs/design/protocol.md).
     pub fn cannot_send(&self) -> bool {
         self.0.cannot_send()
     }

@@ -1,4 +1,4 @@
-//! The released settings, channels and entry points of the speaker.
+//! The speaker's settings, channels and entry points from earlier releases, kept for API compatibility.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,13 +29,13 @@ use crate::snapshot::{Address, Snapshot};
 pub struct Config {
     /// This node's name, from its Node object or the static list.
     pub node: String,
-    /// UDP port of all members.
+    /// The UDP port on which all nodes exchange heartbeats and VIP ownership messages.
     pub port: u16,
     /// The initial shared key that protects messages between members.
     pub key: Key,
     /// Timers of the ownership protocol. All nodes need the same.
     pub timers: Timers,
-    /// Interfaces that never announce.
+    /// Name prefixes of the interfaces on which VIPs are never announced.
     pub exclude: Patterns,
     /// The `loadBalancerClass` of the Services to announce. `None`: Services without one.
     pub class: Option<String>,
@@ -43,14 +43,14 @@ pub struct Config {
     pub external_ips: bool,
     /// This node's own proxy can take part in direct forwarding.
     pub can_steer: bool,
-    /// The direct-forwarding flows that this node still serves in other nodes' hash buckets. `None`: not known yet.
+    /// The direct server return (DSR) flows that this node still serves although their hash buckets now map to other nodes. `None`: not
+    /// known yet.
     pub kept: watch::Receiver<Option<KeptFlows>>,
     /// The default forwarding method of this node's proxy.
     pub forwarding: Forwarding,
     /// This node is listed as a member by hand, so it needs no Node object.
     pub listed: bool,
-    /// Announce even if this Node has the label that excludes it from load balancers. Members may differ: each tells the others
-    /// what it may announce.
+    /// Announce VIPs even if this Node has the label that excludes it from load balancers. The setting may differ between nodes.
     pub ignore_exclusion: bool,
     /// Keep announced VIPs on the interfaces while the agent restarts. Do not set this if another proxy manages the kernel's addresses.
     pub leave_addresses: bool,
@@ -59,11 +59,12 @@ pub struct Config {
     pub loopback: Option<watch::Sender<Option<Duration>>>,
     /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
-    /// How often an announcement is repeated.
+    /// How often a VIP's gratuitous ARP or unsolicited neighbour advertisement is repeated.
     pub pace: Pace,
     /// The most ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
-    /// Alongside another proxy: requests to check that the proxy serves new endpoints. Completions arrive on [`Wiring::checked`].
+    /// Requests to health-check that an external proxy, such as kube-proxy, serves new endpoints. Completions arrive on
+    /// [`Wiring::checked`].
     pub checks: Option<mpsc::Sender<Check>>,
     /// Sends the BGP speaker the VIPs that this node may advertise.
     pub bgp: Option<Arc<delta::Sender<InputKey, Input>>>,
@@ -115,11 +116,12 @@ pub struct Wiring {
     pub orders: watch::Receiver<Orders>,
     /// The VIPs that this node's proxy has programmed; complete after its first sync. `None`: our proxy does not run on this node.
     pub programmed: Option<delta::Receiver<IpAddr, ()>>,
-    /// The VIP of each finished [`Check`] of the other proxy, whether it succeeded or not.
+    /// Receives a VIP when its health [`Check`] against an external proxy, such as kube-proxy, has finished, whatever the result.
     pub checked: mpsc::Receiver<IpAddr>,
-    /// Payloads of the node for other members, at most [`crate::ownership::message::MAX_OPAQUE`] bytes. They may be lost.
+    /// Opaque messages, such as IP allocation state, to send to other nodes, at most [`crate::ownership::message::MAX_OPAQUE`] bytes. They
+    /// may be lost.
     pub opaque_out: mpsc::Receiver<(NodeName, Vec<u8>)>,
-    /// Payloads from other members.
+    /// Delivers the opaque messages, such as IP allocation state, that other nodes send to this node.
     pub opaque_in: mpsc::Sender<(NodeName, Vec<u8>)>,
     /// The speaker's status, excluding per-VIP state. Published at most every 50 ms.
     pub snapshot: watch::Sender<Snapshot>,

@@ -65,7 +65,8 @@ impl Announcements {
             let after = match desired.get(&address) {
                 _ if !ownership.announces(address) => None,
                 Some(Ok(interfaces)) => Some(interfaces.clone()),
-                // The node is no longer eligible, but keeps answering on the same interfaces until the successor announces the VIP.
+                // This node may no longer announce the VIP, but keeps answering ARP and NDP on the same interfaces until the new owner
+                // takes over.
                 _ => before.clone(),
             };
             old.extend(before.map(|on| (address, on)));
@@ -116,12 +117,12 @@ impl Announcements {
         }
     }
 
-    /// When the next round of announcements is due.
+    /// When the next gratuitous ARP or unsolicited neighbour advertisement is due.
     pub(super) fn next(&self) -> Option<Duration> {
         self.schedule.next()
     }
 
-    /// The announcement rounds that are due. Also logs the multicast groups that could not be joined.
+    /// The gratuitous ARP and NDP announcements that are due. Also logs the multicast groups that could not be joined.
     pub(super) fn due(&mut self, now: Duration) -> Vec<(Binding, Round)> {
         for (error, all) in self.unjoined.due(now) {
             tracing::warn!(addresses = %Abridged(&all), "cannot join the multicast groups of these VIPs, so neighbour discovery may fail: {error}");

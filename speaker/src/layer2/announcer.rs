@@ -49,7 +49,7 @@ pub(crate) struct Layer2 {
     new_reports: Option<Reports>,
     /// When a host last answered by ARP or NDP.
     last_answer: Duration,
-    /// Payloads from the hellos of members with which no UDP messages can be exchanged.
+    /// Control-plane reports received in hello (LAN discovery) frames, from nodes with which no UDP messages can be exchanged.
     payloads: BTreeMap<NodeName, Vec<u8>>,
 }
 
@@ -134,7 +134,8 @@ impl Layer2 {
                     }
                     return [None, None];
                 }
-                // A switch may answer ARP in a member's name.
+                // If the node's authenticated hello frames arrive here, ignore ARP as proof that it is alive: a switch may answer ARP on
+                // its behalf.
                 Some(member) if self.hellos.sends_hellos(interface, member) => {}
                 Some(member) => answered = self.liveness.handle_member_claim(member, address),
                 None if cx.state.has(address) => {}
@@ -151,7 +152,8 @@ impl Layer2 {
         [traffic, answered]
     }
 
-    /// Processes a hello and replies to it. Returns the sender and liveness evidence, if the sender is another member.
+    /// Processes a hello (LAN discovery) frame and replies to it. Returns the sender and liveness evidence, if the sender is another
+    /// member.
     pub(crate) fn hello(
         &mut self,
         interface: u32,
@@ -171,8 +173,8 @@ impl Layer2 {
             .receive((interface, frame), lan, keys, announces, now)?;
         if !heard.payload.is_empty() {
             let is_apart = cx.ownership.is_apart_from(&heard.member);
-            // A VIP's owner compares its rank with every member's, because the leader, which would plan the move, may be the one that is
-            // cut off.
+            // Check whether the frame's sender is a better owner for the VIP. The current owner always checks, because the leader, which
+            // normally moves VIPs, may itself be cut off.
             if is_apart || self.responder.announced() > 0 {
                 self.responder.compare_with(heard.mac, interface, now, cx);
             }
@@ -192,8 +194,8 @@ impl Layer2 {
         Some((heard.member, evidence))
     }
 
-    /// Sets the payload of this node's hellos. The payload can make a VIP's owner yield, so it is omitted while this node could not take
-    /// over.
+    /// Sets the control-plane report in this node's hello (LAN discovery) frames. The report can make the VIP's owner give the VIP up, so
+    /// it is omitted while this node could not take over.
     pub(crate) fn set_payload(&mut self, payload: &[u8], ownership: View<'_>) {
         let is_able = ownership.is_settled() && self.responder.could_announce();
         self.hellos.set_payload(if is_able { payload } else { &[] });
@@ -203,7 +205,7 @@ impl Layer2 {
         self.payloads.pop_first()
     }
 
-    /// Records a member's encoded link states.
+    /// Records a member's encoded interface reports.
     pub(crate) fn link_states(&mut self, from: NodeName, payload: &[u8]) {
         self.hellos.update(from, payload);
     }
@@ -231,7 +233,7 @@ impl Layer2 {
         self.responder.announcements_mut().repeat(address, now);
     }
 
-    /// Probes the gateways and recently seen hosts. A reply advances [`Self::last_answer`].
+    /// Probes the gateways and recently seen LAN hosts by ARP or NDP. A reply advances [`Self::last_answer`].
     pub(crate) fn probe_hosts(&mut self, now: Duration) {
         for interface in self.lan.open_interfaces() {
             self.hellos.probe_hosts(interface, &mut self.lan, now);
@@ -242,12 +244,13 @@ impl Layer2 {
         self.last_answer
     }
 
-    /// Sets the hand-back report that this node sends to the other members.
+    /// Sets this node's report to other nodes on hand-back, which forwards existing TCP connections to a VIP's previous owner.
     pub(crate) fn set_hand_back(&mut self, report: hand_back::Report) {
         self.hellos.set_hand_back(report);
     }
 
-    /// The other members' interfaces and hand-back reports. `None`: not known yet.
+    /// The other nodes' interfaces and their state for hand-back (forwarding TCP connections to a VIP's previous owner). `None`: not known
+    /// yet.
     pub(crate) fn hand_back_view(&self) -> Option<&Arc<hand_back::View>> {
         self.hellos.hand_back_view()
     }
@@ -257,7 +260,8 @@ impl Layer2 {
         self.hellos.lans()
     }
 
-    /// Sends the hellos that are due. Returns the link states to send to other members.
+    /// Sends the hello (LAN discovery) frames that are due. Returns this node's encoded interface reports, each with the node to send it
+    /// to.
     pub(crate) fn discover(&mut self, cx: &mut Context<'_>) -> Vec<(NodeName, Vec<u8>)> {
         let (is_settled, lacks_lans) = (cx.ownership.is_settled(), self.hellos.lans().is_none());
         if is_settled && lacks_lans {
@@ -284,7 +288,7 @@ impl Layer2 {
         self.hellos.topology()
     }
 
-    /// Status notes on where ARP is used as a fallback for hellos.
+    /// Status notes on where ARP is used as a fallback for hello (LAN discovery) frames.
     pub(crate) fn notes(&self) -> Vec<Note> {
         self.hellos.report().notes.clone()
     }
@@ -337,7 +341,8 @@ impl Layer2 {
 
     /// Removes from the interfaces the lingering VIPs of an earlier agent that another node now announces.
     pub(crate) fn remove_leftovers(&mut self, cx: &mut Context<'_>) {
-        // A change to a VIP's owner, an interface's IPs or a Service sets `stale.snapshot`, so that flag triggers the search.
+        // Search for VIPs that the previous agent left on interfaces only if `stale.snapshot` is set: every change to a VIP's owner, an
+        // interface's IPs or a Service sets that flag.
         self.leftovers.run(cx.stale.snapshot, || {
             self.settings
                 .moved_leftovers(self.lan.links(), cx.ownership, cx.state)
@@ -360,15 +365,16 @@ impl Layer2 {
     /// Applies an interface change and returns its impact.
     pub(crate) fn link_changed(&mut self, change: LinkChange) -> Impact {
         match &change {
-            // Switches must learn the new path. Pod-facing ports do not affect them.
+            // If a bond or bridge now uses another port, announce its VIPs again so that switches learn the new path. Ignore pod
+            // interfaces.
             LinkChange::Link(link) if !self.lan.exclude().excludes(&link.name) => {
                 let rerouted = self.lan.links().rerouted(link);
                 self.responder
                     .announcements_mut()
                     .restart(&rerouted, clock::now());
             }
-            // An interface loses its multicast groups when IPv6 is taken off it, as by a small MTU, and gets a link-local address when IPv6
-            // returns.
+            // Rejoin the VIPs' multicast groups when an IPv6 link-local address appears: IPv6 may have been disabled on the interface, for
+            // example by a small MTU, which drops its groups.
             LinkChange::Address(index, address) => {
                 if matches!(address.net.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local()) {
                     self.responder.announcements_mut().rejoin(*index);

@@ -18,23 +18,23 @@ use crate::state::State;
 pub(crate) struct Settings {
     /// This node's name.
     pub me: NodeName,
-    /// The time between two hellos on an interface.
+    /// The time between two hello (LAN discovery) frames on an interface.
     pub hello_interval: Duration,
     /// The hello protocol's random seed. Must differ on every start.
     pub seed: u64,
     /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
-    /// How often an announcement is repeated.
+    /// How often a VIP's gratuitous ARP or unsolicited neighbour advertisement is repeated.
     pub pace: Pace,
     /// The maximum number of ARP frames in a second on an interface.
     pub arp_limit: Option<NonZeroU32>,
     /// The members' UDP port, shown in conflict reports.
     pub port: u16,
-    /// Interfaces that never announce.
+    /// Name prefixes of the interfaces on which VIPs are never announced.
     pub exclude: Patterns,
     /// For how long the kernel answers for the announced VIPs after the agent stops, if at all.
     pub linger: Option<Duration>,
-    /// Whether the VIP is a control-plane VIP, which lingers on the loopback interface.
+    /// Whether the VIP is a control-plane VIP, which is assigned to the loopback interface instead of a LAN interface.
     pub on_loopback: bool,
     /// The per-VIP counters.
     pub meter: Meter,

@@ -15,7 +15,8 @@ use super::apply::schedule::Binding;
 
 /// The delay from another host's claim to an externalIP to the first probe. A handover is over by then.
 const DELAY_AFTER_CLAIM: Duration = Duration::from_millis(500);
-/// The delay from taking over an externalIP to the first probe. A stopped agent's lingering VIPs have expired by then.
+/// The delay from taking over an externalIP to the first conflict probe. By then, the IP has expired from the interface on which a stopped
+/// agent may have left it.
 const DELAY_AFTER_TAKEOVER: Duration = Duration::from_secs(2);
 /// The delay from a reply to the next probe.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(10);

@@ -24,9 +24,9 @@ use crate::problem::Problem;
 pub(crate) enum Impact {
     /// Nothing changed, or only the proxy's dummy interface, which has an IP for every Service.
     None,
-    /// Only the node's own IPs. An interface that leads to a pod changes no announcement.
+    /// The interface change affects only the node's own IPs and no VIP announcement, as for a pod's interface.
     LocalAddresses,
-    /// The node's IPs, and also the interfaces on which VIPs can be announced.
+    /// The interface change affects the node's own IPs, and where VIPs can be announced.
     Announcements,
 }
 
@@ -69,7 +69,7 @@ impl Lan {
         &self.links
     }
 
-    /// The interfaces that never announce.
+    /// Name prefixes of the interfaces on which VIPs are never announced.
     pub(super) fn exclude(&self) -> &Patterns {
         &self.exclude
     }
@@ -130,7 +130,7 @@ impl Lan {
         self.sockets.closed(interface);
     }
 
-    /// Queues one round of announcements for a VIP.
+    /// Queues the gratuitous ARP frames or the unsolicited neighbour advertisement for one announcement of a VIP.
     pub(super) fn announce(&mut self, interface: u32, address: IpAddr, round: Round) {
         for outgoing in Outgoing::round(address, round) {
             self.push(interface, outgoing);
@@ -156,7 +156,7 @@ impl Lan {
         question.map(|it| self.push(interface, it)).is_some()
     }
 
-    /// Sends a hello without queueing. A failed hello is not retried, because the next round sends another.
+    /// Sends a hello (LAN discovery) frame without queueing. A failed hello is not retried, because the next round sends another.
     pub(super) fn send_hello(&mut self, interface: u32, frame: &[u8]) {
         self.failed += u64::from(self.sockets.send_hello(interface, frame).is_err());
     }

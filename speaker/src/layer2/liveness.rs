@@ -40,7 +40,8 @@ impl Liveness {
         is_news.then_some(Evidence::Traffic)
     }
 
-    /// Handles a member's claim to a VIP. The claim proves the member alive if it answers a pending owner check.
+    /// Handles a frame in which another node answers for a VIP. Returns proof that the node is alive, if this node had probed it for the
+    /// VIP.
     pub(super) fn handle_member_claim(
         &mut self,
         member: &NodeName,
@@ -50,8 +51,8 @@ impl Liveness {
         self.asked.remove(&address).map(Evidence::OwnerAnswered)
     }
 
-    /// Asks on these interfaces whether a silent member still answers for one of its VIPs: by a hello, which only the member can answer, or
-    /// by ARP where its hellos never arrived.
+    /// Probes on these interfaces whether a node with missing heartbeats still answers for one of its VIPs. Uses an authenticated hello
+    /// frame, or ARP where the node's hello frames never arrived.
     pub(super) fn check_owner(
         &mut self,
         (member, address): (&NodeName, IpAddr),
@@ -70,7 +71,8 @@ impl Liveness {
     }
 }
 
-/// Probes LAN hosts by ARP or NDP to test whether this node can receive. Members cannot show that if all of them are down.
+/// Probes LAN hosts by ARP or NDP to test whether this node can receive. Silence from other nodes proves nothing, because they may all be
+/// down.
 pub(super) fn check_reception(
     lan: &mut Lan,
     hellos: &Hellos,
@@ -79,7 +81,8 @@ pub(super) fn check_reception(
     now: Duration,
 ) -> Option<Evidence> {
     if !has_carrier(lan, ownership) {
-        // Carrier loss explains the silence, and this node cannot mislead other members. So it may keep announcing on its other LANs.
+        // The node-to-node interface has no carrier, which explains why nothing arrives, and also stops this node from sending false
+        // failure reports. So this node may keep announcing VIPs on its other LANs.
         let goes_on = hellos.has_lan(|net| responder.is_used(net)) && responder.could_announce();
         return goes_on.then_some(Evidence::Traffic);
     }
@@ -88,8 +91,8 @@ pub(super) fn check_reception(
     (!asked).then_some(Evidence::NoStation)
 }
 
-/// Handles a member's check of a VIP that this node announces. Returns traffic evidence if the VIP is not on the interface for member
-/// traffic: this node still receives on the VIP's LAN, and only the members' switch may have failed.
+/// Handles another node's probe for a VIP that this node announces. If the VIP is not on the node-to-node interface, returns proof that
+/// this node can receive: the VIP's LAN works, even if the node-to-node network has failed.
 pub(super) fn handle_owner_check(
     address: IpAddr,
     lan: &Lan,
@@ -100,7 +103,7 @@ pub(super) fn handle_owner_check(
     (!on.contains(&members_interface(lan, ownership)?)).then_some(Evidence::Traffic)
 }
 
-/// False if the interface for member traffic is down. Then nothing can arrive, and silence needs no other proof.
+/// Whether the interface for node-to-node UDP traffic is up.
 pub(super) fn has_carrier(lan: &Lan, ownership: View<'_>) -> bool {
     without_carrier(lan.links(), ownership.members().own_address()).is_none()
 }

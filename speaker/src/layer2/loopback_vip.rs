@@ -36,9 +36,10 @@ pub struct LoopbackVip {
 }
 
 impl LoopbackVip {
-    /// The desired state. `is_here`: this node announces the VIP.
+    /// The desired state of the control-plane VIP on the loopback interface. `is_here`: this node announces the VIP.
     pub(crate) fn desired(machine: &Machine, is_here: bool, lifetime: Duration) -> Self {
-        // During a start or a handover, the ownership claim is ahead of this node's announcements.
+        // Ignore a recorded VIP owner that contradicts `is_here`: at startup or in a handover, ownership changes before the announcements
+        // do.
         let mut claims = machine.owners().map(|(_, claim)| claim);
         let claim = claims.find(|c| machine.is_settled() && (c.node == *machine.me()) == is_here);
         Self {
@@ -95,10 +96,11 @@ pub async fn keep_on_loopback(
         if has_moved {
             was_elsewhere = holding.is_elsewhere;
             let stranded = if holding.is_elsewhere {
-                // A local client may have connected again before the VIP was removed.
+                // List the connections to the VIP again: a local client may have reconnected before the VIP was removed from loopback.
                 tcp::list(is_served_here).await
             } else {
-                // The kernel drops the former holder's TCP resets, because they come from the VIP, which is local now.
+                // Abort local clients' connections to the VIP's previous holder. The kernel drops that holder's TCP resets, because their
+                // source IP, the VIP, is now local.
                 tcp::list(is_served_elsewhere).await
             };
             warn_if_failed(stranded.and_then(|all| tcp::abort(&all)));
@@ -118,7 +120,8 @@ async fn reset_clients(
     if stranded.is_empty() {
         return Ok(());
     }
-    // Resolve the clients first. An ARP request caused by a reset would have the VIP as its sender, and draw the LAN's traffic back here.
+    // Resolve the clients' MAC addresses first. An ARP request triggered by a TCP reset would have the VIP as its sender IP, and draw the
+    // VIP's traffic back to this node.
     let clients = stranded.iter().map(|connection| connection.ends()[1].ip());
     neighbour::probe(&Vec::from_iter(clients.filter(|ip| *ip != address)));
     let added = leave(handle, (address, LOOPBACK), Duration::from_secs(1)).await;

@@ -48,7 +48,7 @@ pub(crate) struct Responder {
     external_ips: ExternalIpChecks,
     /// When to announce all VIPs again, as requested by the ownership protocol.
     reannounce_at: Option<Duration>,
-    /// Announcements were due before this node had received anything.
+    /// Gratuitous ARP and NDP were postponed, because this node had not yet received any packet.
     postponed: bool,
     counters: Counters,
 }
@@ -158,7 +158,7 @@ impl Responder {
         yields
     }
 
-    /// Compares ranks, for each VIP on this interface, with a member whose hello says that it could take over.
+    /// For each VIP on this interface, checks whether to give it up to a higher-ranked node that has offered to take over.
     pub(super) fn compare_with(
         &mut self,
         mac: Mac,
@@ -322,7 +322,8 @@ impl Responder {
         let defences = self.detection.defend(ours, cx.ownership, cx.stale, now);
         due.extend(defences.into_iter().map(|binding| (binding, Round::First)));
         for ((address, interface), round) in due {
-            // A node that has never received anything may hold the VIP only because it cannot receive.
+            // Postpone announcements until a packet has arrived: a node that cannot receive may have taken a VIP whose owner is still
+            // alive.
             if !has_received && cx.ownership.members().has_peers() {
                 self.postponed = true;
                 continue;

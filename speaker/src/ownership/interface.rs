@@ -40,12 +40,12 @@ pub(crate) struct Update {
 /// An announcer's observation of the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// Another host's frame arrived on the interface for member traffic, or silence there is no reason to stop announcing on other LANs.
-    /// Matters only if [`View::needs_traffic`].
+    /// This node can receive: a frame arrived on the node-to-node interface, or another LAN with VIPs still works. Needed only while
+    /// [`View::needs_traffic`] is true.
     Traffic,
     /// No LAN host is known to probe, so silence does not prove a receive failure.
     NoStation,
-    /// This silent member still answers for its VIP.
+    /// The named node's heartbeats are missing, but the node still answers for its VIP on the LAN.
     OwnerAnswered(NodeName),
     /// Whether the network for member traffic is connected.
     Carrier(bool),
@@ -107,7 +107,7 @@ impl<'a> View<'a> {
         self.machine.is_live(member)
     }
 
-    /// The members' shared keys, with which layer 2 encrypts its hellos.
+    /// The members' shared keys, with which layer 2 encrypts its hello (LAN discovery) frames.
     pub(crate) fn keys(self) -> &'a Keys {
         self.keys
     }
@@ -156,8 +156,8 @@ impl<'a> View<'a> {
         self.machine.is_minority()
     }
 
-    /// Rule 16: whether this node asserts a VIP against members that miss its heartbeats. A minority that cannot reach the endpoints
-    /// stays silent, so that the majority takes over.
+    /// Whether this node confirms that it announces a VIP when probed by nodes that miss its heartbeats. A node in a minority partition
+    /// that cannot reach the endpoints stays silent, so that the majority takes over. See rule 16 in docs/design/protocol.md.
     pub(crate) fn defends(self, vip: IpAddr) -> bool {
         let weight = self.weights(vip).and_then(|all| all.get(self.machine.me()));
         weight.is_none_or(|weight| weight & UNSERVED_BIT == 0) || !self.is_minority()

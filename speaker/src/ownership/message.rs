@@ -30,7 +30,7 @@ pub const STATE_BUDGET: usize = 1180;
 /// VIPs in one part of an eligibility list. All nodes split a list the same way, so parts from different senders fit together.
 pub const ELIGIBLE_PART: usize = 40;
 
-/// Nodes that may share one eligibility list in an [`Eligible`] entry.
+/// Nodes that may share one list of announceable VIPs in an [`Eligible`] entry.
 pub const ELIGIBLE_NODES: usize = 16;
 
 /// The name of a node, from its Node object or the static list. Cheap to clone, ordered by bytes.
@@ -89,7 +89,7 @@ pub enum Status {
     Alive,
     /// The member's agent is briefly away but its kernel answers, so it keeps its VIPs.
     Held,
-    /// Declared dead.
+    /// The failure detector has declared the node dead.
     Dead,
 }
 
@@ -109,7 +109,7 @@ pub enum Message {
         /// The silent member.
         member: NodeName,
     },
-    /// The answer to `Suspect`.
+    /// The result of pinging a silent node on the receiver's behalf, in reply to `Suspect`.
     Answer {
         /// The suspected member that the sender was asked to ping.
         member: NodeName,
@@ -121,11 +121,11 @@ pub enum Message {
         /// The `seq` of the acknowledged `State`.
         seq: u64,
     },
-    /// All or part of the sender's view of member statuses, VIP claims and eligibility.
+    /// All or part of the sender's view of member statuses, VIP ownership claims and eligibility.
     State(State),
     /// "My agent is about to stop. Hold my VIPs while my node answers." Sent twice.
     Goodbye {
-        /// The sender's incarnation.
+        /// The sender's incarnation number (as in SWIM), which rises when it restarts or refutes being declared dead.
         incarnation: u64,
         /// How long the sender keeps its VIPs, in milliseconds; the receiver's own configuration caps it.
         hold_ms: u32,
@@ -136,7 +136,7 @@ pub enum Message {
     LinkStates(Vec<u8>),
 }
 
-/// A member's requests to the other members. Requests only grow within an incarnation.
+/// A node's requests for longer liveness timeouts, a drain or a rebalance. Cancelling one needs a new incarnation number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asks {
     /// How many times longer than usual the member may be silent, at most [`MAX_MULTIPLIER`].
@@ -175,38 +175,38 @@ impl Asks {
 /// A periodic liveness message, with state digests that reveal lost updates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The sender's incarnation.
+    /// The sender's incarnation number (as in SWIM), which rises when it restarts or refutes being declared dead.
     pub incarnation: u64,
     /// Whether the sender has learnt the VIP owners. Only then do its digests describe the current state.
     pub settled: bool,
-    /// The sender's requests: timer multiplier, drain and rebalance.
+    /// The sender's requests for longer liveness timeouts, a drain or a rebalance.
     pub asks: Asks,
     /// The nodes that the sender heartbeats, at most [`MAX_WATCHERS`].
     pub watchers: Vec<NodeName>,
     /// Digest of the sender's members and their eligibility.
     pub members: u64,
-    /// Digest of the sender's table of VIP claims.
+    /// Digest of the sender's table of VIP ownership claims.
     pub claims: u64,
 }
 
-/// A piece of the sender's view of members and VIP claims, or the whole view in `parts` parts.
+/// A piece of the sender's view of members and VIP ownership claims, or the whole view in `parts` parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// The sender's incarnation.
+    /// The sender's incarnation number (as in SWIM), which rises when it restarts or refutes being declared dead.
     pub incarnation: u64,
     /// Whether the sender has learnt the VIP owners. Until then, it sends no claims.
     pub settled: bool,
-    /// The sender's requests: timer multiplier, drain and rebalance.
+    /// The sender's requests for longer liveness timeouts, a drain or a rebalance.
     pub asks: Asks,
     /// The receiver's status in the sender's view, if the receiver needs to know it.
     pub you: Option<(Status, u64)>,
-    /// Whether this is a part of the sender's whole table of members and VIP claims.
+    /// Whether this is a part of the sender's whole table of members and VIP ownership claims.
     pub full: bool,
-    /// Whether the sender asks for the receiver's whole table of members and VIP claims.
+    /// Whether the sender asks for the receiver's whole table of members and VIP ownership claims.
     pub want: bool,
     /// Whether the sender asks for an `Ack`.
     pub ack: bool,
-    /// Whether the sender asks for an `Ack` only if the receiver holds exactly these claims.
+    /// Whether the message is a vote request: the receiver sends an `Ack` only if it agrees with the message's VIP ownership claims.
     pub vote: bool,
     /// The number of this message. All parts of a transfer share one. Unique per sender and incarnation.
     pub seq: u64,
@@ -235,9 +235,9 @@ pub struct MemberEntry {
     pub status: Status,
     /// Whether the member has learnt the VIP owners in this incarnation.
     pub settled: bool,
-    /// The member's requests: timer multiplier, drain and rebalance.
+    /// The member's requests for longer liveness timeouts, a drain or a rebalance.
     pub asks: Asks,
-    /// With `Held`: for how many more milliseconds the member keeps its VIPs. The receiver caps it.
+    /// If the node's agent is away (`Held`): for how many more milliseconds the node keeps its VIPs. The receiver caps the value.
     pub hold_ms: u32,
 }
 
@@ -248,9 +248,9 @@ pub struct ClaimEntry {
     pub addr: IpAddr,
     /// The node that claims the VIP.
     pub node: NodeName,
-    /// Later claims have higher epochs.
+    /// The generation number of the VIP ownership claim. Later claims have higher epochs.
     pub epoch: u64,
-    /// Whether the claim still awaits confirmation by a majority.
+    /// Whether the VIP ownership claim still awaits confirmation by a majority.
     pub provisional: bool,
 }
 
@@ -261,16 +261,16 @@ pub struct Eligible {
     pub nodes: Vec<(NodeName, u64)>,
     /// Which part of the sorted VIP list, from 0.
     pub part: u16,
-    /// The number of parts, at least 1. All parts but the last hold [`ELIGIBLE_PART`] VIPs.
+    /// The number of parts in the list of announceable VIPs, at least 1. All parts but the last hold [`ELIGIBLE_PART`] VIPs.
     pub parts: u16,
-    /// The VIPs of this part.
+    /// The VIPs in this part of a node's list of announceable VIPs.
     pub addresses: Vec<IpAddr>,
 }
 
-/// An incremental change to one node's eligibility list.
+/// An incremental change to one node's list of announceable VIPs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EligibleChange {
-    /// The node whose eligibility list changed.
+    /// The node whose list of announceable VIPs changed.
     pub node: NodeName,
     /// The list version that the change applies to. A receiver with another version ignores the change and waits for the whole list.
     pub from: u64,

@@ -24,8 +24,8 @@ pub struct Timers {
     pub rank_delay: Duration,
     /// Interval between transfers of the full ownership table to the same peer.
     pub transfer_gap: Duration,
-    /// A loop that did not run for this long was paused. It answers nothing until it has read what arrived meanwhile. If the
-    /// pause exceeds this value times the multiplier that all members know, it counts as a restart.
+    /// If the main loop does not run for this long, the process counts as paused, and answers no ARP or NDP until it has read its queued
+    /// messages. After a pause longer than this times its liveness timeout multiplier, the node rejoins the cluster.
     pub late: Duration,
     /// How long an ineligible owner keeps answering for a VIP after another node has named its successor.
     pub tail: Duration,
@@ -35,11 +35,11 @@ pub struct Timers {
     pub hold: Duration,
     /// How long a node keeps its VIPs after its agent's port closes without a clean stop.
     pub crash_hold: Duration,
-    /// For this long after a member came back from the dead, the death notices that it sends are ignored.
+    /// For this long after a node that was declared dead returns, its reports that other nodes are dead are ignored.
     pub rumour: Duration,
     /// A node that gets no packet for this long concludes that it cannot receive. Shorter than `declare`, so that it declares nobody dead.
     pub receive_failure: Duration,
-    /// A node that still gets death notices this long after refuting them concludes that it cannot send.
+    /// A node that is still being declared dead this long after reporting that it is alive concludes that it cannot send.
     pub send_failure: Duration,
     /// After this time without a death notice, a node assumes that no member considers it dead.
     pub silence: Duration,
@@ -47,22 +47,22 @@ pub struct Timers {
     pub settle_all: Duration,
     /// How long a starting node waits to learn the VIP owners if a majority of the known nodes respond and are starting too.
     pub settle_majority: Duration,
-    /// How long a starting node waits to learn the VIP owners if neither `settle_all` nor `settle_majority` applies.
+    /// How long a starting node waits to learn the VIP owners if no majority of the known nodes responds.
     pub settle_alone: Duration,
-    /// Added to the other `settle_*` waits after a process pause, so that nodes that were not paused go first.
+    /// Extra time that a node waits to learn the VIP owners after a process pause, so that nodes that were not paused go first.
     pub settle_paused: Duration,
     /// A VIP that was never claimed, or that nobody could take, gets no owner for this long while a live member is still joining.
     pub boot_wait: Duration,
     /// How long a new or previously unplaceable VIP waits for all members to become eligible before it gets an owner.
     pub gather: Duration,
-    /// If all nodes were draining, a VIP moves this long after the first node stops draining. Each node health-checks an external proxy,
-    /// such as kube-proxy, once a second.
+    /// If all nodes were draining, VIPs move this long after the first node stops draining. The delay lets the other nodes recover too:
+    /// each health-checks an external proxy, such as kube-proxy, only once a second.
     pub rally: Duration,
     /// A node that a VIP prefers must be available for this long before the VIP moves to it.
     pub prefer: Duration,
     /// The minimum time between two rebalancing moves.
     pub balance: Duration,
-    /// Claims for VIPs that don't exist here are forgotten after this time.
+    /// Ownership claims for VIPs that this node does not know are forgotten after this time.
     pub forget: Duration,
     /// Two main loop stalls within this time lengthen this node's timers. The timers return to normal after this time without stalls.
     pub calm: Duration,
@@ -105,7 +105,7 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// How long a peer is Suspect before it is Down: 5 s by default. It is derived, because this released struct cannot gain a field.
+    /// How long a peer is Suspect before it is Down: 5 s by default. A method, because a new field would break the public API.
     pub(crate) fn down(&self) -> Duration {
         self.grace * 5
     }

@@ -9,7 +9,7 @@ use crate::ownership::timers::Timers;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Liveness {
     state: PeerState,
-    /// When the wait for Down began.
+    /// When the timer started after which a Suspect peer is declared Down.
     since: Duration,
 }
 

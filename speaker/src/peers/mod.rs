@@ -42,7 +42,7 @@ const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verdicts {
-    /// The nodes that are known to answer pings, so that their silence counts.
+    /// The nodes that are known to answer pings, so that missing replies indicate a failure and not a firewall.
     pub kernels: BTreeMap<String, IpAddr>,
     /// The nodes whose pods are known to answer pings.
     pub pods: BTreeMap<String, IpAddr>,
@@ -102,7 +102,7 @@ impl Prober {
     /// Reselects the pods to ping, if due. `state` must have all pending object changes applied.
     pub(crate) fn resample(&mut self, state: &State, now: Duration) {
         let is_due = |(at, version)| {
-            // Pods that have just gone silent may have been deleted.
+            // Choose the pods to ping again sooner if some have just stopped replying: they may have been deleted.
             let is_urgent = || now >= at + MIN_SAMPLE_INTERVAL / 10 && self.table.suspects_pods();
             version != state.version() && (now >= at + MIN_SAMPLE_INTERVAL || is_urgent())
         };

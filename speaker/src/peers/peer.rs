@@ -39,9 +39,9 @@ pub(super) struct Member {
 /// How new connections are handled for a node whose pods do not reply to pings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// The connection goes to other endpoints, if there are any.
+    /// New connections avoid the node's unresponsive pods, if the Service has other endpoints.
     LeftOut,
-    /// The connection still goes to the silent pods, and probably lost.
+    /// New connections still go to the node's unresponsive pods, and are probably lost.
     Silent,
 }
 
@@ -75,7 +75,7 @@ enum Probation {
 #[derive(Debug)]
 pub(super) struct Row {
     member: Member,
-    /// This row is about the local node, so only its pods are probed, and they are never excluded.
+    /// Whether this liveness entry is for the local node, so only its pods are probed, and they are never excluded.
     is_local: bool,
     agent_since: Duration,
     boot: Option<u64>,
@@ -83,7 +83,7 @@ pub(super) struct Row {
     is_pingable: bool,
     /// The pings to the node IP since its last reply.
     lost_pings: u8,
-    /// The probes since the last reply of any kind.
+    /// How many liveness probes were sent since the last reply from the node, its agent or its pods.
     lost_probes: u8,
     is_silent: bool,
     last_reply: Duration,
@@ -159,7 +159,7 @@ impl Row {
     }
 
     pub(super) fn set_opinion(&mut self, opinion: SecondOpinion, timers: &Timers, now: Duration) {
-        // An agent that is away or has just started reports no failure, but that does not bring its pods back.
+        // If a node's pods are failing, keep the existing evidence while its agent is away or starting: such an agent reports no failures.
         if self.is_steady(timers, now) || !self.pods.is_failing() {
             self.pods.set_opinion(opinion);
         }
@@ -174,7 +174,7 @@ impl Row {
         self.member.agent == Agent::Settled && now >= self.agent_since + timers.silence
     }
 
-    /// Skips the wait for the next probe, unless declaring the node silent depends on the reply to the last one.
+    /// Makes the node's next liveness probe due now, unless the last probe before the node counts as silent still awaits its reply.
     pub(super) fn probe_now(&mut self) {
         if self.is_silent || self.lost_probes < MAX_LOST_PROBES {
             self.last_probe = None;
@@ -211,7 +211,8 @@ impl Row {
         self.last_reply = now;
     }
 
-    /// Records that the node's kernel has returned a path probe, so the node is not Down. That says nothing about its endpoints.
+    /// Records that the node's kernel has returned a probe of the node-to-node forwarding path, so the node is not Down. Its endpoints may
+    /// still be unreachable.
     pub(super) fn path_returned(&mut self, now: Duration) {
         self.node = Liveness::new(self.node.state().min(PeerState::Suspect), now);
     }
@@ -265,7 +266,8 @@ impl Row {
             pod: self.pods.target(),
             pings_agent: self.lost_probes > 0 && self.agent_runs(),
         };
-        // A ping to a local pod fails to leave if the pod's route is gone, and so does a client's packet.
+        // An unsent probe of another node's IP is not a loss. An unsent ping to a pod alone is: without a route to the pod, clients fail
+        // too.
         if !send(probe) && !self.is_local && !is_routine {
             return;
         }

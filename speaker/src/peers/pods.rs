@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 /// A node's pods count as silent after this many lost pings, which go to the sampled pods in turn.
 const MAX_LOST_PINGS: usize = 6;
-/// The pod network has failed after this many further lost pings, if a second source agrees throughout. After a NetworkPolicy change, that
-/// is enough time for every other node to miss the pods too.
+/// A node's pod network counts as failed after this many more lost pings to its silent pods, if other nodes' reports confirm the failure
+/// throughout. If a new NetworkPolicy is the cause, all nodes lose the pods within that time.
 const MAX_CONFIRMED_LOSSES: u8 = 9;
 
 /// The other members' evidence about a node's pods.
@@ -28,7 +28,7 @@ pub(super) struct Pods {
     /// The index of the sampled pod that replied last.
     responder: usize,
     has_replied: bool,
-    /// The pings since the last reply, including the one in flight.
+    /// How many pings were sent to the node's pods since the last reply, including the ping in flight.
     unanswered: usize,
     opinion: SecondOpinion,
     confirmed_losses: u8,
@@ -44,7 +44,7 @@ impl Pods {
 
     pub(super) fn set_samples(&mut self, samples: &[IpAddr]) {
         if samples.is_empty() || !self.is_failing() {
-            // A deleted pod says nothing about its successor, which may ignore pings.
+            // Forget earlier ping replies if the pod that sent them is no longer sampled: its replacement may ignore pings.
             let responder = self.samples.get(self.responder);
             self.has_replied &= responder.is_none_or(|ip| samples.contains(ip));
             self.confirmed_losses = 0;

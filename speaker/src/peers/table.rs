@@ -16,7 +16,7 @@ use crate::ownership::timers::Timers;
 
 /// The most nodes that one step probes, so that the pings fit into the socket.
 const MAX_PROBES_PER_STEP: usize = 32;
-/// Each node's pods are pinged once in this many heartbeats, or in one heartbeat for every two nodes.
+/// The minimum interval between pings to each node's pods, in heartbeats. In a large cluster, the interval is half the node count.
 const MIN_HEARTBEATS_PER_ROUND: u32 = 4;
 
 /// Evidence of node and pod liveness.
@@ -42,7 +42,7 @@ pub(crate) struct PeerTable {
     /// The previous agent's liveness results, for nodes that this agent does not track yet.
     stored: (Verdicts, Peers),
     reports: Reports,
-    /// Whether each probed peer returns hand-back's path probes.
+    /// For each probed node, whether the path works that forwards existing TCP connections to it after a VIP move (hand-back).
     paths: BTreeMap<NodeName, bool>,
     last_contact: Duration,
     next_lan_probe: Duration,
@@ -204,7 +204,8 @@ impl PeerTable {
         for (name, row) in due.into_iter().take(MAX_PROBES_PER_STEP) {
             row.probe(now, |probe| send(name, probe));
         }
-        // One of two nodes cannot know which has failed, and is better off with its own endpoints either way.
+        // Blame silent peers only if this node has recently reached some host. In a two-node cluster, always do so: neither node can tell
+        // which has failed, and each is better off using its own endpoints.
         let has_contact = now <= self.last_contact + timers.grace || self.rows.len() <= 2;
         self.compare_reports(now);
         for row in self.rows.values_mut() {
@@ -286,7 +287,8 @@ impl PeerTable {
         rows.any(|(name, row)| *name != self.me && row.pods().is_reached())
     }
 
-    /// Whether TCP connections survive a VIP move to any peer: every running agent takes part in hand-back, and none blocks its probes.
+    /// Whether TCP connections survive a VIP move to any peer: every running agent can forward them to the previous owner (hand-back), and
+    /// no path probe is blocked.
     pub(crate) fn can_hand_back(&self, view: &hand_back::View) -> bool {
         let takes_part = BTreeSet::from_iter(view.neighbours.values().map(|n| &*n.member));
         let mut peers = self

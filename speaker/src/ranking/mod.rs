@@ -30,7 +30,7 @@ use crate::ownership::message::NodeName;
 use crate::serving::serving_nodes;
 use crate::state::State;
 
-/// The weight of each served Service, which exceeds all advertisement preferences combined.
+/// The weight that a node gains for each Service that it can serve on a shared VIP. Exceeds all advertisement preferences combined.
 const SERVICE_WEIGHT: u32 = 1 << 20;
 
 /// Computes the node weights for one VIP after another, and shares equal results between VIPs.
@@ -174,7 +174,8 @@ impl<'a> Ranking<'a> {
     }
 }
 
-/// Whether a Service's sessions survive a VIP move: it has no affinity, and only TCP (which hand-back keeps) or DNS over UDP.
+/// Whether a Service's sessions survive a VIP move: it has no affinity, and only TCP (which is forwarded to the previous owner) or DNS over
+/// UDP.
 fn survives_move(service: &Service) -> bool {
     let is_safe = |port: &ServicePort| {
         matches!(

@@ -42,7 +42,7 @@ pub(super) struct BgpFeed {
     is_complete: bool,
     sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
     to: Option<Arc<delta::Sender<InputKey, Input>>>,
-    /// The node context last sent to BGP. `None`: BGP has never been configured, and so costs nothing.
+    /// The node-wide inputs last sent to the BGP speaker. `None`: BGP has never been configured.
     sent: Option<NodeContext>,
     is_node_stale: bool,
     routers: BTreeMap<String, u64>,
@@ -70,7 +70,7 @@ impl BgpFeed {
         self.to.is_some() && (self.sent.is_some() || state.bgp().is_used())
     }
 
-    /// Marks the node context for resending, because this node, the members or the objects may have changed.
+    /// Marks the BGP speaker's node-wide inputs for resending, because this node, the members or Kubernetes objects may have changed.
     pub(super) fn mark_stale(&mut self) {
         self.is_node_stale = true;
     }
@@ -117,7 +117,7 @@ impl BgpFeed {
         if !self.is_active(state) {
             return;
         }
-        // A lost LAN changes no route: the router notices by itself if its own path is affected.
+        // Rank nodes for BGP without the LAN topology: a router detects by itself when its path to a node fails.
         let topology = Topology::default();
         let mut ranking = Ranking::new(state, &topology, unserved, members.all().keys());
         for &address in addresses {
@@ -186,7 +186,8 @@ impl BgpFeed {
                 .insert(None, Some(Input::Node(Box::new(node.clone()))));
         }
         to.send(std::mem::take(&mut self.pending));
-        // Without ferrolb's proxy, only completed ownership synchronisation shows that the members have agreed on the VIPs.
+        // Mark the VIP list for BGP as complete. A statically listed node without ferrolb's proxy first waits for the VIP ownership sync,
+        // its only sign that the nodes have agreed on the VIPs.
         if !is_pending && (local.programmed.is_some() || !local.listed || machine.is_settled()) {
             self.is_complete = true;
             to.complete();

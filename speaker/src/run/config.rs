@@ -29,13 +29,13 @@ use crate::snapshot::{Address, Snapshot};
 pub struct SpeakerConfig {
     /// This node's name, from its Node object or the static list.
     pub node: String,
-    /// UDP port of all members.
+    /// The UDP port on which all nodes exchange heartbeats and VIP ownership messages.
     pub port: u16,
     /// The initial shared key that protects messages between members.
     pub key: Key,
     /// Timers of the ownership protocol. All nodes need the same.
     pub timers: Timers,
-    /// Interfaces that never announce.
+    /// Name prefixes of the interfaces on which VIPs are never announced.
     pub exclude: Patterns,
     /// The `loadBalancerClass` of the Services to announce. `None`: Services without one.
     pub class: Option<String>,
@@ -47,14 +47,13 @@ pub struct SpeakerConfig {
     pub forwarding: Forwarding,
     /// This node is listed as a member by hand, so it needs no Node object.
     pub listed: bool,
-    /// Announce even if this Node has the label that excludes it from load balancers. Members may differ: each tells the others
-    /// what it may announce.
+    /// Announce VIPs even if this Node has the label that excludes it from load balancers. The setting may differ between nodes.
     pub ignore_exclusion: bool,
     /// Keep announced VIPs on the interfaces while the agent restarts. Do not set this if another proxy manages the kernel's VIPs.
     pub leave_addresses: bool,
     /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
-    /// How often an announcement is repeated.
+    /// How often a VIP's gratuitous ARP or unsolicited neighbour advertisement is repeated.
     pub pace: Pace,
     /// The maximum number of ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
@@ -89,18 +88,18 @@ impl SpeakerConfig {
     }
 }
 
-/// Drain and rebalance requests for this node, from an administrator or from the other proxy's health.
+/// Drain and rebalance requests for this node, from an administrator or from the external service proxy's health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Orders {
     /// This node is drained, so other nodes take over its VIPs.
     pub drained: bool,
-    /// The VIPs of all nodes are spread evenly.
+    /// Requests that VIPs be spread evenly across all nodes.
     pub rebalance: bool,
-    /// The other service proxy on this node is not serving, so other nodes take over this node's VIPs.
+    /// The external service proxy on this node, such as kube-proxy, is not serving, so other nodes take over this node's VIPs.
     pub unserved: bool,
 }
 
-/// A VIP that waits until the other proxy reports endpoints at these health check node ports.
+/// A VIP that is not announced until an external proxy, such as kube-proxy, reports endpoints on these health check node ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     /// The VIP that waits for the health check.
@@ -131,11 +130,12 @@ pub struct SpeakerWiring {
     pub orders: watch::Receiver<Orders>,
     /// The VIPs that this node's proxy has programmed; complete after its first sync. `None`: our proxy does not run on this node.
     pub programmed: Option<delta::Receiver<IpAddr, ()>>,
-    /// The VIP of each finished [`Check`], whatever its result.
+    /// Receives a VIP when its health [`Check`] against an external proxy, such as kube-proxy, has finished, whatever the result.
     pub checked: mpsc::Receiver<IpAddr>,
-    /// Payloads of the node for other members, at most [`crate::ownership::message::MAX_OPAQUE`] bytes. They may be lost.
+    /// Opaque messages, such as IP allocation state, to send to other nodes, at most [`crate::ownership::message::MAX_OPAQUE`] bytes. They
+    /// may be lost.
     pub opaque_out: mpsc::Receiver<(NodeName, Vec<u8>)>,
-    /// Payloads from other members.
+    /// Delivers the opaque messages, such as IP allocation state, that other nodes send to this node.
     pub opaque_in: mpsc::Sender<(NodeName, Vec<u8>)>,
     /// The speaker's status without the VIPs, published at most every 50 ms.
     pub snapshot: watch::Sender<Snapshot>,
@@ -146,15 +146,16 @@ pub struct SpeakerWiring {
     pub stop: watch::Receiver<Option<Stop>>,
     /// Becomes true once `addresses` includes every VIP that this node took after its start.
     pub has_started: watch::Sender<bool>,
-    /// The direct-forwarding flows that this node still serves in other nodes' hash buckets. `None`: not known yet.
+    /// The direct server return (DSR) flows that this node still serves although their hash buckets now map to other nodes. `None`: not
+    /// known yet.
     pub kept: watch::Receiver<Option<KeptFlows>>,
-    /// Alongside another proxy: requests to check that it serves new endpoints. The results arrive on `checked`.
+    /// Requests to health-check that an external proxy, such as kube-proxy, serves new endpoints. The results arrive on `checked`.
     pub checks: Option<mpsc::Sender<Check>>,
     /// The VIPs that this node may announce by BGP. `None`: BGP is off.
     pub bgp: Option<Arc<delta::Sender<InputKey, Input>>>,
     /// The routers with which this node has a BGP session.
     pub own_sessions: watch::Sender<BTreeSet<IpAddr>>,
-    /// `own_sessions` as the bit mask that older members read.
+    /// The routers with which this node has a BGP session, as the bit mask that older ferrolb versions read.
     pub routers: watch::Receiver<u64>,
     /// The routers with which each other member reports a BGP session.
     pub other_sessions: watch::Sender<BTreeMap<String, BTreeSet<IpAddr>>>,
@@ -171,7 +172,7 @@ pub struct SpeakerWiring {
 }
 
 impl SpeakerWiring {
-    /// Connects only the key. The speaker exits at once unless `batches` and `stop` are connected too.
+    /// Creates the speaker's channels with only `key` connected. The speaker exits at once unless `batches` and `stop` are connected too.
     pub fn new(key: watch::Receiver<Key>) -> Self {
         Self {
             key,

@@ -28,7 +28,7 @@ struct Programmed {
 /// Withholds the list of VIPs that this node may announce until it is complete, and passes on only changes afterwards.
 #[derive(Debug, Default)]
 pub(super) struct EligibilityGate {
-    /// `None` if ferrolb's proxy does not run on this node.
+    /// The VIPs that ferrolb's proxy has programmed. `None` if that proxy does not run on this node.
     programmed: Option<Programmed>,
     /// When eligibility is reported even if IP conflict probes are still running.
     deadline: Option<Duration>,

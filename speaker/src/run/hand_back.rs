@@ -1,4 +1,5 @@
-//! Sends VIP owners and neighbouring members to hand-back, and makes a starting node wait for the hand-back rules.
+//! Connects the speaker to hand-back, which forwards existing TCP connections to a VIP's previous owner. Sends it the VIP owners and
+//! neighbouring nodes, and makes a starting node wait for its forwarding rules.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::state::State;
 #[derive(Debug)]
 pub(super) struct HandBackFeed {
     ends: SpeakerEnds,
-    /// The longest wait for the hand-back rules after this node has learnt the VIP owners.
+    /// How long a starting node, once it knows the VIP owners, waits for the rules that forward TCP connections to a VIP's previous owner.
     max_wait: Duration,
     settled_at: Option<Duration>,
     is_awaited: bool,
@@ -39,7 +40,7 @@ impl HandBackFeed {
         names.map(Event::RulesFlushed).collect()
     }
 
-    /// Sends hand-back the current owner of each of these VIPs, which may have been added, removed or moved.
+    /// Sends the current owner of each of these VIPs to hand-back, which forwards existing TCP connections to a VIP's previous owner.
     pub(super) fn send_owners(
         &self,
         addresses: impl Iterator<Item = IpAddr>,
@@ -57,12 +58,13 @@ impl HandBackFeed {
         }
     }
 
-    /// Whether eligibility must wait for the hand-back rules: this node could get a VIP at once, and would reset its connections.
+    /// Whether this node still waits for the rules that forward TCP connections to a VIP's previous owner. Taking a VIP without those rules
+    /// would reset its connections.
     pub(super) fn is_awaited(&self) -> bool {
         self.is_awaited
     }
 
-    /// Returns true once, when the startup wait for the hand-back rules ends.
+    /// Returns true once, when the startup wait for the rules that forward TCP connections to a VIP's previous owner ends.
     pub(super) fn ends_wait(&mut self, machine: &Machine, now: Duration) -> bool {
         if !self.is_awaited {
             return false;

@@ -28,7 +28,7 @@ pub(super) struct Applied {
 #[derive(Debug, Default)]
 pub(super) struct Intake {
     changes: VecDeque<Change>,
-    /// New VIPs that ownership has not been given yet.
+    /// New VIPs that have not been passed to the ownership state machine yet.
     addresses: BTreeSet<IpAddr>,
     /// The initial list of Kubernetes objects has been applied.
     began: bool,

@@ -18,7 +18,7 @@ use crate::snapshot::Reserved;
 use crate::stale::Stale;
 use crate::state::State;
 
-/// The size limit for listing reserved IPs outside the pools, which a future pool might contain. A node's report has little room.
+/// If a node has more reserved IPs (its own, gateways and so on) than this, IPs outside all pools are dropped to keep its status small.
 const MAX_RESERVED_ADDRESSES: usize = 32;
 /// The maximum number of addresses on interfaces that a status lists as problems.
 const MAX_LISTED_PROBLEMS: usize = 8;
@@ -92,8 +92,8 @@ impl LocalAddresses {
         !self.control_planes.keys().eq(&before)
     }
 
-    /// Records which new VIPs this node had before a Service got them. VIPs in the `first` list are exempt, because Services may have
-    /// had them for long: they are then on an interface by mistake, or another load balancer put them there.
+    /// Records which new VIPs were already on this node's interfaces before a Service got them. Skips the initial Service list (`first`),
+    /// for which it is unknown whether the node or the Service had the IP first.
     pub(super) fn services_changed(&mut self, moved: &Moved, first: bool) {
         let had = |a: &&IpAddr| !first && self.assigned.contains_key(*a);
         let older = &mut self.older_than_service;
@@ -115,7 +115,7 @@ impl LocalAddresses {
         if reserved.len() > MAX_RESERVED_ADDRESSES {
             let outside = reserved.iter().filter(|(a, _)| state.pool(**a).is_none());
             let is_used = |owner: &Owner| !matches!(owner, Owner::Network(_) | Owner::Broadcast(_));
-            // Drop network and broadcast addresses first and gateways last.
+            // To shorten the list of reserved IPs, drop network and broadcast addresses first and gateways last.
             let outside: BTreeSet<_> = outside
                 .map(|(a, owner)| (is_used(owner), *owner == Owner::Gateway, *a))
                 .collect();

@@ -18,7 +18,7 @@ pub(super) struct Maintenance {
     handing_over: bool,
 }
 
-/// Whether a Node is cordoned without the order to drain it.
+/// Whether a Node is cordoned, but has no request to drain its VIPs.
 pub(super) fn is_cordoned(node: &Node) -> bool {
     node.draining && !node.is_drained()
 }
@@ -31,7 +31,7 @@ impl Maintenance {
         has_changed
     }
 
-    /// An `Unserved` problem if the other proxy on this node is not serving.
+    /// An `Unserved` problem if the external service proxy on this node is not serving.
     pub(super) fn problem(&self, me: &str) -> Option<Problem> {
         self.orders.unserved.then(|| Problem::Unserved {
             node: me.to_owned(),
@@ -80,7 +80,7 @@ impl Maintenance {
         node: Option<&Node>,
         machine: &Machine,
     ) -> Option<Event> {
-        // A kubelet reports its node as not ready before it ends the pods for a shutdown.
+        // Treat a stop on a NotReady node as a machine shutdown: the kubelet reports NotReady before it terminates the pods.
         let leaves = why == Stop::Leave || node.is_some_and(|node| node.unready);
         let mut members = machine.members().into_iter();
         let has_successor = members.any(|m| m.node != *machine.me() && m.status == Status::Alive);
@@ -89,7 +89,7 @@ impl Maintenance {
         }
         self.handing_over = true;
         Some(if lingers {
-            // VIPs that no other node takes stay here, and are left to the kernel.
+            // Drain instead of withdrawing, so that the kernel keeps answering for the VIPs that no other node takes.
             Event::Drain(true)
         } else {
             Event::Eligible(BTreeSet::new())

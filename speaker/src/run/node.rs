@@ -43,7 +43,7 @@ use crate::state::State;
 
 /// The maximum number of VIPs evaluated in one loop step, so that thousands of VIPs do not delay a heartbeat.
 const MAX_DECISIONS_PER_STEP: usize = 256;
-/// The time between two hellos on an interface, in heartbeats.
+/// The time between two hello (LAN discovery) frames on an interface, in heartbeats.
 const HELLO_INTERVAL_HEARTBEATS: u32 = 10;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -70,7 +70,7 @@ pub(super) struct Node {
     maintenance: Maintenance,
     local: LocalAddresses,
     problems: ProblemLog,
-    /// The longest time for which the loop was late.
+    /// The longest delay of the speaker's main loop so far.
     latest: Duration,
 }
 
@@ -206,7 +206,8 @@ impl Node {
         let changed = self.reports.take_changed(&mut self.state);
         let outdated = &changed | &self.reports.take_outdated(&self.state);
         self.submit((!outdated.is_empty()).then_some(Event::EndpointsChanged(outdated)));
-        // Announce again: across a partition, another owner may have lost its last endpoint while the router still has its MAC address.
+        // If any node is unreachable, announce the changed VIPs again: the router may still send them to an owner across the partition that
+        // has just lost its last endpoint.
         let mut members = self.ownership.view().members().all().keys();
         if !changed.is_empty() && members.any(|member| !self.ownership.machine().is_live(member)) {
             for address in changed {
@@ -378,8 +379,8 @@ impl Node {
         }
     }
 
-    /// Keeps the control-plane VIP on the loopback interface exactly while this node announces it. After a crash, the VIP lasts as
-    /// long as the other members wait.
+    /// Keeps the control-plane VIP on the loopback interface exactly while this node announces it. After a crash, the VIP lasts until the
+    /// other nodes would fail it over.
     fn make_local(&self, renews: bool) {
         self.hold_for(
             self.config.timers.crash_hold + HOUSEKEEPING_INTERVAL,
@@ -537,7 +538,7 @@ impl Node {
         }
     }
 
-    /// Marks the other proxy's health check for `address` as finished.
+    /// Marks the external service proxy's health check for `address` as finished.
     pub(super) fn end_health_check(&mut self, address: IpAddr) {
         self.state
             .end_health_check(address, &mut self.stale.eligibility);
@@ -670,7 +671,8 @@ impl Node {
                         self.record(Input::Pong(from));
                     }
                     self.step(event);
-                    // Count contact only while synchronised: a node that cannot send still receives, but stays unsynchronised.
+                    // A received message proves connectivity only once this node has synced VIP ownership: a node that cannot send
+                    // receives, but never syncs.
                     if self.ownership.machine().is_settled() {
                         self.record(Input::Contact(clock::now()));
                     }
@@ -687,7 +689,7 @@ impl Node {
 
     /// Sends a payload to another member.
     pub(super) fn send_payload(&mut self, to: &NodeName, payload: Vec<u8>) {
-        // For a control-plane VIP, the payload is the same report for all members, so hellos carry it too.
+        // For a control-plane VIP, every node gets the same payload, so also send it in the hello (LAN discovery) frames.
         if self.loopback.is_some() {
             self.layer2.set_payload(&payload, self.ownership.view());
         }
@@ -710,7 +712,7 @@ impl Node {
         self.layer2.responder().announced() > 0
     }
 
-    /// Leaves the VIPs on the interfaces, then notifies the members. In this order no node learns of the stop before the kernel answers.
+    /// Assigns the announced VIPs to their interfaces, so that the kernel answers for them, and only then notifies other nodes of the stop.
     pub(super) async fn stop(&mut self) {
         self.layer2.stop(self.ownership.view(), &self.state).await;
         self.hold_for(self.config.timers.hold, true);

@@ -9,7 +9,7 @@ use super::node::Node;
 use crate::ownership::portion::portion;
 use crate::snapshot::Snapshot;
 
-/// The shortest interval between two reports.
+/// The shortest interval between two status updates from the speaker.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of VIPs that are reported in one step of the loop.
 const MAX_ADDRESSES_PER_STEP: usize = 512;
@@ -18,7 +18,7 @@ const MAX_ADDRESSES_PER_STEP: usize = 512;
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
     began: Duration,
-    /// The VIPs still to be sent in the current report.
+    /// The VIPs whose status is still to be published in the current status update.
     addresses: BTreeSet<IpAddr>,
     snapshot: Option<Snapshot>,
     /// This node was already announcing its initial VIPs when a status report began.

@@ -24,7 +24,7 @@ pub(super) struct MemberReports {
     /// The nodes whose pods do not answer this node.
     unreached: BTreeMap<String, Reach>,
     newly_excluded: BTreeSet<String>,
-    /// This node is taken to reach the pods of no other node.
+    /// This node is assumed to reach no remote pods: none replies, and the node has no carrier or has not been Ready yet.
     is_isolated: bool,
     /// This node's Node has been Ready at some time since the agent started. A kubelet is not ready before its CNI plugin is.
     was_ready: bool,
@@ -62,8 +62,8 @@ impl MemberReports {
         &self.cordons
     }
 
-    /// Whether this node cannot reach some endpoints, and it is not yet clear whether others do better. A restarted agent waits for the
-    /// comparison, so that it does not briefly announce routes that it had left to others.
+    /// Whether this node cannot reach some endpoints, and may soon leave their BGP routes to better nodes. A restarted agent waits for that
+    /// decision, so that it does not briefly announce the routes.
     pub(super) fn may_yield_soon(&self) -> bool {
         !self.addresses.is_empty() && self.long_unserved.deadline().is_some()
     }
@@ -124,10 +124,10 @@ impl MemberReports {
         is_news
     }
 
-    /// The VIPs whose endpoints have changed so that an owner with the old rules would lose clients.
+    /// Takes the VIPs whose endpoints have changed such that a node with outdated forwarding rules would fail client connections.
     pub(super) fn take_changed(&self, state: &mut State) -> BTreeSet<IpAddr> {
         let mut changed = state.take_outdated();
-        // If all other endpoints are out of reach, a new one counts as the first.
+        // An added endpoint also counts as a change if this node reaches none of the VIP's other endpoints.
         let extended = state.take_extended().into_iter();
         changed.extend(extended.filter(|vip| self.addresses.contains(vip)));
         changed
@@ -191,7 +191,7 @@ impl MemberReports {
             members.extend(older.map(|name| (name, Buckets::default())));
             let (short, down) = (machine.timers().declare, machine.timers().down());
             let [layer2, bgp] = if !self.was_ready {
-                // A new node has no connections to lose, and must not attract any.
+                // Demote without delay while this node has never been Ready: it has no connections to lose, and must not attract any.
                 [Duration::ZERO; 2]
             } else if is_bgp_starting {
                 [short; 2]

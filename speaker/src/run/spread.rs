@@ -1,4 +1,4 @@
-//! Rule 30: asks the agent which VIPs have no flows, so that they can move to members that started late.
+//! Asks the agent which VIPs have no flows, so that they can move to members that started late. See rule 30 in docs/design/protocol.md.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -22,7 +22,7 @@ pub(super) fn address(
     let reason = match (claim, ineligible) {
         (Some(_), _) => Reason::Announced,
         (None, Some(Reason::AddressOwned)) if state.is_lent(address) => Reason::Programmed,
-        // Report this before `NotSettled`: without an interface, the node cannot reach other members either.
+        // Prefer `NoInterface` to `NotSettled` (VIP owners not synced): a node without an interface cannot sync, so that is the root cause.
         (None, Some(Reason::NoInterface)) => Reason::NoInterface,
         _ if !ownership.machine().is_settled() => Reason::NotSettled,
         (None, Some(reason)) => reason,

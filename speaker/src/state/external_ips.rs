@@ -17,7 +17,7 @@ use ipnet::IpNet;
 /// The externalIPs of all Services.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ExternalIps {
-    /// This node's own proxy serves externalIPs. Otherwise nobody knows which are served, and nothing is recorded.
+    /// Whether ferrolb's proxy serves externalIPs on this node. If not, no externalIP is tracked.
     are_served: bool,
     /// With the current KubeProxyConfiguration, kube-proxy would not answer ARP for externalIPs.
     is_arp_strict: bool,
@@ -131,7 +131,8 @@ impl ExternalIps {
     }
 }
 
-/// Whether any Service may have this address of a pool at any time. Otherwise an externalIP would be a way around the pool's rules.
+/// Whether the pool allows every Service to use this IP. Announcing any other pool IP as an externalIP would bypass the pool's
+/// restrictions.
 pub(super) fn is_unrestricted(pool: &IpAddressPool, address: IpAddr) -> bool {
     let is_for_all = pool.allocation.as_ref().is_none_or(|only| {
         only.namespaces.is_empty()

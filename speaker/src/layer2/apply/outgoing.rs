@@ -19,7 +19,7 @@ pub(crate) enum Outgoing {
     },
     /// The reply to this ARP or NDP request.
     Answer(Frame),
-    /// Announces a VIP while neighbour caches may be wrong: after a takeover, or as a defence.
+    /// A gratuitous ARP or NDP announcement of a VIP, sent after a takeover or an IP conflict, when neighbour caches may be wrong.
     Announcement(IpAddr),
     /// Probes whether a host already uses a new VIP, for the first time or `again`.
     Probe { address: IpAddr, again: bool },
@@ -34,11 +34,11 @@ pub(crate) enum Outgoing {
 /// The send priority of a queued frame, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
-    /// A liveness request, whose result can affect the ownership of every VIP.
+    /// An ARP or NDP request that checks whether a node or host is alive. The result can affect the ownership of every VIP.
     Question,
     /// An ARP or NDP reply that a client is waiting for.
     Answer,
-    /// A VIP's first announcement or defence: clients may be sending to the wrong node.
+    /// A VIP's first gratuitous ARP or NDP frame after a takeover or IP conflict: clients may be sending to the wrong node.
     Announcement,
     /// A follow-up conflict probe. Sent before first probes, so that new VIPs are served one by one and not all at the end.
     FurtherProbe,
@@ -99,7 +99,7 @@ impl Outgoing {
         }
     }
 
-    /// Whether the frame expires in the queue, because its requester times out.
+    /// Whether the ARP or NDP frame is dropped after too long in the send queue, because whoever waits for it has timed out.
     pub(crate) fn expires(self) -> bool {
         self.urgency() <= Urgency::Answer
     }

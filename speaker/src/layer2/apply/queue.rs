@@ -12,8 +12,8 @@ use std::time::Duration;
 use super::FrameSender;
 use super::outgoing::{Outgoing, Urgency};
 
-/// The period over which one second's allowance of frames is spread. The margin covers jitter on the way to the switch, which enforces
-/// the limit.
+/// The period over which one second's allowance of ARP frames is spread. The extra 50 ms cover jitter on the way to the switch, which
+/// enforces the rate limit.
 const LIMIT_PERIOD: Duration = Duration::from_millis(1050);
 /// The pause after a frame that could not be sent.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -30,7 +30,7 @@ pub(crate) type Due = (u32, Outgoing);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permit {
     Now,
-    /// The frame keeps its place in the queue.
+    /// The frame may not be sent yet, and keeps its place in the send queue.
     Later,
     Never,
 }
@@ -145,7 +145,8 @@ impl Queue {
         match &outcome {
             Outcome::Failed(error) => {
                 self.not_before = now + RETRY_DELAY;
-                // Unless the socket is just full, a filter may refuse this frame for ever. It must not hold up the others.
+                // A send error other than a full socket buffer may be permanent, as with a packet filter, so the frame must not block the
+                // queue.
                 if error.kind() != io::ErrorKind::WouldBlock {
                     self.pop(urgency);
                     let last = self.order.entry(Urgency::Routine).or_default();

@@ -20,7 +20,7 @@ const ROUNDS_PER_CHECK: u32 = 4;
 /// Periodic announcements are due at multiples of this interval, so a node with thousands of VIPs handles many in one wakeup.
 const REFRESH_SLOT: Duration = Duration::from_secs(1);
 
-/// How often an announcement is repeated.
+/// How often a VIP's gratuitous ARP or unsolicited neighbour advertisement is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
     /// The number of announcements in the burst that follows a VIP takeover, at least 1.
@@ -52,9 +52,9 @@ impl Pace {
         (round < self.repeat).then_some(at)
     }
 
-    /// The delay before a VIP's first refresh after its burst. VIPs that were taken over together are refreshed at different times.
+    /// The delay from a VIP's initial burst of gratuitous ARP or NDP to its first periodic repeat. Varies by VIP, to spread the repeats.
     fn first_refresh(&self, (address, _): Binding) -> Duration {
-        // Steps of the golden ratio spread any number of consecutive VIPs evenly.
+        // Multiplying by about the golden ratio (0.617) spreads the announcement times of consecutive VIPs evenly over the interval.
         let permille = ip_bits(address) % 1000 * 617 % 1000;
         self.refresh / 2 + self.refresh / 1000 * permille as u32
     }
@@ -69,7 +69,7 @@ pub(crate) enum Round {
     Burst,
     /// A periodic repeat that keeps neighbour caches from expiring.
     Refresh,
-    /// A refresh that also probes for a host that has silently taken the VIP.
+    /// A periodic announcement that also probes whether another host has silently taken the VIP.
     Check,
 }
 
@@ -96,7 +96,7 @@ struct Plan {
 }
 
 impl Plan {
-    /// Advances the plan after an announcement at `now`. Missed announcements are skipped.
+    /// Schedules a VIP's next announcement after the one sent at `now`. Missed announcements are skipped.
     fn after(mut self, now: Duration, pace: &Pace, binding: Binding) -> Self {
         let at = |round| pace.at(round).map(|after| self.begun + after);
         let was_burst = at(self.done).is_some();

@@ -21,7 +21,7 @@ use crate::problem::{Cause, Problem};
 pub(crate) enum SocketEvent {
     /// A frame on this interface.
     Frame(u32, Frame),
-    /// A frame with the EtherType of hellos on this interface.
+    /// A frame with the hello (LAN discovery) EtherType arrived on this interface.
     Hello(u32, Vec<u8>),
     /// The socket of this interface broke (the interface went down).
     Closed(u32),
@@ -119,7 +119,7 @@ impl Sockets {
         self.open.iter().map(|(i, open)| (*i, open.mac)).collect()
     }
 
-    /// Sends a hello. It has a socket of its own, so no announcement delays it.
+    /// Sends a hello (LAN discovery) frame. It has a socket of its own, so no announcement delays it.
     pub(crate) fn send_hello(&self, interface: u32, frame: &[u8]) -> io::Result<()> {
         let open = self.open.get(&interface);
         open.ok_or(io::ErrorKind::NotConnected)?

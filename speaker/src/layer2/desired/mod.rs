@@ -119,7 +119,7 @@ pub(crate) fn permitted(state: &State, inputs: Inputs<'_>, address: IpAddr) -> E
         return Err(Reason::NodeNotSelected);
     }
     serving::endpoints(state, inputs.node.name, address)?;
-    // The proxy does not program a VIP that another host uses.
+    // The proxy does not program a VIP that another host uses. Report that case as an IP conflict, and not as `NotProgrammed`.
     let is_taken = || matches!(inputs.probes.verdict(address), Verdict::Taken(_));
     if !serving::is_programmed(inputs.node, address) && !is_taken() {
         return Err(Reason::NotProgrammed);

@@ -11,7 +11,8 @@ use std::time::Duration;
 use crate::layer2::apply::schedule::Binding;
 use crate::layer2::frame::arp::Mac;
 
-/// The delay before defending a VIP. Longer than the overlap in a handover, so a node that still announces the VIP by then is its owner.
+/// The delay before answering another host's ARP or NDP claim to a VIP. Longer than the time for which two nodes both announce a VIP during
+/// a planned move, so that the old owner does not draw traffic back.
 const DEFEND_DELAY: Duration = Duration::from_millis(500);
 /// The minimum time between two announcements that defend a VIP (RFC 5227).
 const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,7 +38,7 @@ struct Conflict {
     due: Option<Duration>,
     defended: Option<Duration>,
     reported: Option<Duration>,
-    /// The claims came from a reachable member and stopped within `DEFEND_DELAY`.
+    /// The conflicting ARP or NDP frames came from a reachable cluster node and stopped within `DEFEND_DELAY`, as in a planned VIP move.
     brief: bool,
     over: bool,
 }
@@ -83,8 +84,8 @@ impl Conflicts {
         }
     }
 
-    /// Records a claim by an unreachable member and schedules a defence without `DEFEND_DELAY`. Returns how long the conflict has
-    /// lasted.
+    /// Records that an unreachable node also announces the VIP, and schedules a corrective announcement without `DEFEND_DELAY`. Returns how
+    /// long the conflict has lasted.
     pub(crate) fn unheard(&mut self, binding: Binding, mac: Mac, now: Duration) -> Duration {
         self.foreign(binding, mac, now);
         let Some(c) = self.0.get_mut(&binding) else {

@@ -30,7 +30,8 @@ use probe::{Probes, Verdict};
 
 /// How long this node yields a VIP to an unreachable member before probing whether that member still has it.
 const YIELD_TIME: Duration = Duration::from_secs(10);
-/// The yield time for the member with the lower name, which takes the VIP if both members yielded.
+/// How long the node whose name sorts first gives up a VIP that two nodes announce. Shorter than the other node's time, so that only one
+/// retakes the VIP if both gave it up.
 const YIELD_TIME_OF_LOWER_NAME: Duration = Duration::from_secs(3);
 /// How long an unreachable member must claim a VIP before a node in the minority yields it.
 const MINORITY_YIELD_DELAY: Duration = Duration::from_secs(1);
@@ -66,7 +67,7 @@ impl ConflictDetection {
         }
     }
 
-    /// The conflict probes and their verdicts.
+    /// The ARP and NDP probes for IP conflicts, and their result for each VIP.
     pub(super) fn probes(&self) -> &Probes {
         &self.probes
     }
@@ -80,7 +81,7 @@ impl ConflictDetection {
         self.neighbours.set_members(members.all());
     }
 
-    /// Records the members' MAC addresses learned from hellos and link states.
+    /// Records the members' MAC addresses learned from hello (LAN discovery) frames and interface reports.
     pub(super) fn set_macs(&mut self, macs: BTreeMap<Mac, NodeName>, dirty: &mut Dirty) {
         let new = self.neighbours.set_sealed(macs);
         dirty.add(self.probes.identified(&new));
@@ -104,8 +105,8 @@ impl ConflictDetection {
         self.neighbours.member(mac)
     }
 
-    /// Handles another host's claim to a VIP that this node announces on the interfaces `ours`. Returns whether this node yields the
-    /// VIP. Against an unreachable member, `gives_way` decides if set; otherwise the majority does.
+    /// Handles another host's ARP or NDP claim to a VIP that this node announces on the interfaces `ours`. Returns whether this node gives
+    /// the VIP up, which it does only to an unreachable cluster node. `gives_way`, if set, overrides the decision by majority.
     pub(super) fn claimed(
         &mut self,
         binding: Binding,
@@ -131,7 +132,8 @@ impl ConflictDetection {
             return false;
         };
         let lasted = self.conflicts.unheard(binding, mac, now);
-        // A member without majority support yields the VIP at once, so one that keeps claiming it has that support.
+        // In a partition, a node without majority support gives up a contested VIP at once. So if the other node keeps announcing the VIP,
+        // that node has the majority's support.
         let outvoted = lasted >= MINORITY_YIELD_DELAY && ownership.is_minority();
         if !gives_way.unwrap_or_else(|| outvoted || ownership.yields(address)) {
             return false;
@@ -146,7 +148,8 @@ impl ConflictDetection {
         true
     }
 
-    /// Rule 17: compares ranks with the member at `mac`, for when no planned move is possible. Returns whether this node yields the VIP.
+    /// Returns whether this node gives up a VIP because the node at `mac` ranks higher for it. Works without the leader, which normally
+    /// moves VIPs. See rule 17 in docs/design/protocol.md.
     pub(super) fn compare_with(
         &mut self,
         mac: Mac,
@@ -162,16 +165,16 @@ impl ConflictDetection {
         let (its, mine) = (weights.get(member), weights.get(me));
         if its <= mine {
             self.better.remove(&(mac, address));
-            // If the lower-ranked member has the VIP, it is about to yield. Only the best member probes early, because several would
-            // collide.
+            // If a lower-ranked node has the VIP, that node is about to give it up, so probe early whether the VIP is free. Only the
+            // best-ranked node does so, or several nodes would take the VIP.
             let best = weights.iter().min_by_key(|(_, weight)| Reverse(**weight));
             if its < mine && best.is_some_and(|(name, _)| name == me) {
                 self.probes.hasten(address, mac, now);
             }
             return false;
         }
-        // Wait before yielding the VIP: hellos are a round late, so a fault that hits all members makes other members look better for a
-        // moment.
+        // Wait before giving the VIP to a better node: other nodes' health reports arrive late, so a fault that hits all nodes briefly
+        // makes the others look healthier.
         let wait = ownership.timers().silence;
         let (since, until) = self.better.entry((mac, address)).or_insert((now, now));
         *until = now + wait;
@@ -183,7 +186,7 @@ impl ConflictDetection {
         yields
     }
 
-    /// Marks a VIP as free without probing, if it has no verdict yet and `may_skip` allows it.
+    /// Marks a VIP as free of IP conflicts without probing, if it has no probe result yet and `may_skip` allows it.
     pub(super) fn skip_probe(&mut self, address: IpAddr, may_skip: impl FnOnce() -> bool) {
         if self.probes.verdict(address) == Verdict::Unknown && may_skip() {
             self.probes.mark_free(address);
@@ -265,7 +268,8 @@ impl ConflictDetection {
             };
             match self.probes.verdict(address) {
                 Verdict::Taken(mac) => self.taken.add(mac, address),
-                // The member's agent would have released the VIP, so only its kernel is answering.
+                // The node that answered for the VIP has no local endpoint, so its agent would have released the VIP. Only its kernel is
+                // answering, so treat the VIP as free.
                 Verdict::Member(mac) if cannot_serve(mac) => self.probes.mark_free(address),
                 _ => {}
             }

@@ -27,7 +27,7 @@ impl Neighbours {
         self.macs.retain(|ip, _| self.members.contains_key(ip));
     }
 
-    /// Sets the MAC addresses learned from hellos and link states. Returns the new ones.
+    /// Sets the other nodes' MAC addresses, as learned from their authenticated messages. Returns the new addresses.
     pub(crate) fn set_sealed(&mut self, macs: BTreeMap<Mac, NodeName>) -> BTreeSet<Mac> {
         let before = std::mem::replace(&mut self.sealed, macs);
         let all = self.sealed.keys().copied();

@@ -17,7 +17,7 @@ use crate::layer2::frame::arp::Mac;
 
 /// How many probes must go unanswered before a VIP counts as free.
 const PROBE_COUNT: usize = 3;
-/// The delay from a sent probe to the next probe or the verdict.
+/// How long to wait for a reply to an IP conflict probe before sending the next probe or declaring the VIP free.
 const PROBE_WAIT: Duration = Duration::from_millis(50);
 /// The delay before probing a VIP that a host uses again. With many such VIPs, it grows to [`MIN_REPROBE_SPACING`] per VIP.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Probes {
     free: BTreeSet<IpAddr>,
     asked: BTreeMap<IpAddr, Probe>,
-    /// The VIPs with no queued probe, by the time of their next step.
+    /// The VIPs being checked for IP conflicts, ordered by when their next probe or result is due. Excludes VIPs with a probe still queued.
     order: BTreeSet<(Duration, IpAddr)>,
     /// The MAC addresses of unreachable members that claim a VIP.
     members: BTreeSet<Mac>,
@@ -52,22 +52,22 @@ pub(crate) struct Probes {
 #[derive(Clone, Debug)]
 struct Probe {
     on: Interfaces,
-    /// The interfaces on which the last probe is still queued.
+    /// The interfaces on which the VIP's last IP conflict probe is still queued.
     unsent: BTreeSet<u32>,
     questions: usize,
     next: Duration,
-    /// The host that answered in the current round of probes.
+    /// The host that answered for the VIP in the current series of IP conflict probes.
     heard: Option<Mac>,
-    /// The host that answered in the previous round of probes.
+    /// The host that answered for the VIP in the previous series of IP conflict probes.
     taken: Option<Mac>,
 }
 
-/// The probes to send now, and the verdicts that changed.
+/// The IP conflict probes to send now, and the VIPs whose probe result changed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DueProbes {
-    /// The probes to send.
+    /// The IP conflict probes to send, as pairs of VIP and interface index.
     pub ask: Vec<Binding>,
-    /// VIPs whose verdict changed.
+    /// The VIPs whose IP conflict probe result changed.
     pub decided: BTreeSet<IpAddr>,
 }
 
@@ -197,7 +197,7 @@ impl Probes {
         asked.is_some_and(|asked| asked.on.contains(&interface))
     }
 
-    /// Whether the VIP's due probe is not the first of its round.
+    /// Whether the VIP's due IP conflict probe follows an earlier probe of the same series.
     pub(crate) fn is_repeat_probe(&self, address: IpAddr) -> bool {
         let asked = self.asked.get(&address);
         asked.is_some_and(|asked| asked.questions > 1)
@@ -209,7 +209,7 @@ impl Probes {
         asked.is_some_and(|asked| asked.unsent.contains(&interface))
     }
 
-    /// Records a sent probe. The timeout starts once all interfaces have sent theirs.
+    /// Records that a VIP's conflict probe was sent on one interface. The reply timeout starts once it has been sent on all interfaces.
     pub(crate) fn sent(&mut self, (address, interface): Binding, now: Duration) {
         if let Some(asked) = self.asked.get_mut(&address)
             && asked.unsent.remove(&interface)
@@ -220,7 +220,7 @@ impl Probes {
         }
     }
 
-    /// Gives up on an interface that has rejected a probe for seconds, provided that another interface has sent it.
+    /// Stops waiting for an interface that has failed to send a VIP's conflict probe for seconds, if another interface has sent the probe.
     pub(crate) fn refused(&mut self, binding: Binding, now: Duration) {
         let asked = self.asked.get(&binding.0);
         if asked.is_some_and(|asked| asked.unsent.len() < asked.on.len()) {
@@ -241,7 +241,7 @@ impl Probes {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// The probes and verdicts that are due. Any beyond `MAX_PROBES_PER_STEP` wait for the next call.
+    /// The IP conflict probes and probe results that are due. Any beyond `MAX_PROBES_PER_STEP` wait for the next call.
     pub(crate) fn due(&mut self, now: Duration) -> DueProbes {
         let mut due = DueProbes::default();
         while due.ask.len() < MAX_PROBES_PER_STEP && self.next().is_some_and(|at| at <= now) {

@@ -17,9 +17,9 @@ use ndp::{Kind, Ndp};
 /// An ARP or NDP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Frame {
-    /// IPv4.
+    /// An ARP frame, for IPv4.
     Arp(Arp),
-    /// IPv6.
+    /// A neighbour discovery frame, for IPv6.
     Ndp(Ndp),
 }
 

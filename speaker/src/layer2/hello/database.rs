@@ -11,11 +11,12 @@ use super::link_state::{LinkState, Reachability, Steering, Update};
 use crate::member_report::{MemberReport, Reports};
 use crate::ownership::message::NodeName;
 
-/// A link-state update fewer than this many versions behind was reordered. One further behind comes from a restarted agent.
+/// A node's interface report that is fewer than this many versions behind the stored one was reordered in transit. A report further behind
+/// comes from a restarted agent.
 const MAX_REORDERING: u64 = 1024;
-/// How many times the retransmission delay of a link-state update doubles. Older releases never acknowledge updates.
+/// How many times the retransmission delay of an interface report doubles. Older releases never acknowledge updates.
 const MAX_BACKOFF_EXPONENT: u32 = 6;
-/// After this many link-state updates to a member that has sent none, the member is assumed to run an older release.
+/// After this many interface reports to a member that has sent none, the member is assumed to run an older release.
 const COPIES_BEFORE_REPORT: u32 = 3;
 
 /// An interface of another member.
@@ -23,11 +24,12 @@ const COPIES_BEFORE_REPORT: u32 = 3;
 pub(super) struct RemoteLink<'a> {
     pub member: &'a NodeName,
     pub link: &'a LinkState,
-    /// The member is alive and the interface is up, so it can answer.
+    /// The remote node is alive and its interface is up, so the interface can answer probes.
     pub is_up: bool,
 }
 
-/// This node's direct forwarding readiness, default forwarding method, kept flows, and bit mask of BGP routers, as in [`Update`].
+/// The state that this node reports in an [`Update`]: its readiness for direct server return (DSR), its default forwarding method, the DSR
+/// flows that it still serves for other nodes, and its bit mask of BGP routers.
 pub(crate) type OwnSteering = (Steering, Forwarding, Option<KeptFlows>, u64);
 
 #[derive(Debug, Default)]
@@ -37,9 +39,10 @@ struct Member {
     is_live: bool,
     /// Whether the member accepts direct forwarding. `Ready` survives an agent restart, but not a node failure.
     steering: Steering,
-    /// The member's last link-state update reported `Steering::Ready`.
+    /// Whether the node last reported that it accepts packets sent by direct forwarding (direct server return).
     is_ready: bool,
-    /// The direct-forwarding flows that the member still serves. Like its kernel state, this lasts until a restarted agent is ready.
+    /// The direct server return flows that the node still serves in other nodes' hash buckets. Kept while the node's agent restarts,
+    /// because its kernel keeps serving the flows.
     kept: Option<KeptFlows>,
     hand_back: Report,
     report: Option<MemberReport>,
@@ -47,7 +50,7 @@ struct Member {
     forwarding: Forwarding,
     version: Option<u64>,
     links: Vec<LinkState>,
-    /// The version of this node's link states that the member has acknowledged.
+    /// The version of this node's interface reports that the member has acknowledged.
     acked: Option<u64>,
     copies: u32,
     next_copy: u64,
@@ -57,7 +60,7 @@ struct Member {
 pub(super) struct Database {
     version: u64,
     own: Vec<LinkState>,
-    /// The update version at which this node's link states (`own`) last changed.
+    /// The update version at which this node's interface reports (`own`) last changed.
     own_since: u64,
     steering: OwnSteering,
     members: BTreeMap<NodeName, Member>,
@@ -75,7 +78,7 @@ impl Database {
         }
     }
 
-    /// Sets the other members, and drops the link states of removed ones.
+    /// Sets the other members, and drops the interface reports of removed ones.
     pub(super) fn set_members(&mut self, others: &BTreeSet<&NodeName>) {
         self.members.retain(|name, _| others.contains(name));
         for &name in others {
@@ -112,7 +115,7 @@ impl Database {
             m.is_live = is_live(name);
             changed = true;
             if !m.is_live && m.steering == Steering::Ready {
-                // The member may reboot and lose its forwarding rules, so request a new update from it.
+                // A failed node may reboot and lose its direct forwarding rules, so treat it as not ready until it reports again.
                 m.steering = Steering::Starting;
                 m.acked = None;
             }
@@ -164,7 +167,7 @@ impl Database {
             .map_or(Report::Absent, |m| m.hand_back)
     }
 
-    /// Stores the reports that came with a member's link-state update, unless a newer update has arrived.
+    /// Stores the status reports appended to a node's interface report, unless a newer version has already arrived.
     pub(super) fn set_reports(
         &mut self,
         from: &NodeName,
@@ -187,8 +190,8 @@ impl Database {
             .any(|m| m.is_live && m.forwarding == Forwarding::Direct)
     }
 
-    /// Whether all live members have sent their link states, except those that never will. `is_late`: an agent that receives this node's
-    /// updates would have answered by now.
+    /// Whether all live members have sent their interface reports, except those that never will. `is_late`: an agent that receives this
+    /// node's updates would have answered by now.
     pub(super) fn is_complete(&self, is_late: bool) -> bool {
         let is_awaited = |m: &Member| {
             m.is_live
@@ -211,7 +214,7 @@ impl Database {
         }
     }
 
-    /// Whether a member's latest update acknowledges this node's current link states.
+    /// Whether a member's latest update acknowledges this node's current interface reports.
     pub(super) fn is_up_to_date(&self, member: &NodeName) -> bool {
         let age = |version| self.version.wrapping_sub(version);
         let acked = self.members.get(member).and_then(|m| m.acked);
@@ -228,7 +231,7 @@ impl Database {
         is_news
     }
 
-    /// Starts a new version of this node's link-state update, so that it is sent to all members again.
+    /// Starts a new version of this node's interface report, so that it is sent to all members again.
     pub(super) fn next_version(&mut self) {
         self.version = self.version.wrapping_add(1);
         for m in self.members.values_mut().filter(|m| m.version.is_some()) {
@@ -241,7 +244,7 @@ impl Database {
         &self.own
     }
 
-    /// Whether this node's link states already report that members reply on the interface.
+    /// Whether this node's interface report already states that members reply on the interface.
     pub(super) fn reaches_members(&self, index: u32) -> bool {
         let mut own = self.own.iter();
         own.any(|link| link.index == index && link.reachability == Reachability::Members)
@@ -258,7 +261,7 @@ impl Database {
         })
     }
 
-    /// Stores a member's link-state update. Returns this node's update as an acknowledgement, if one was requested.
+    /// Stores a member's interface report. Returns this node's update as an acknowledgement, if one was requested.
     pub(super) fn receive(&mut self, from: &NodeName, update: Update) -> Option<Update> {
         let m = self.members.get_mut(from)?;
         let behind = m.version.map(|held| held.wrapping_sub(update.version));
@@ -280,7 +283,7 @@ impl Database {
         update.wants_ack.then(|| answer(m))
     }
 
-    /// The link-state updates to send in this hello round, with their recipients.
+    /// The interface reports to send in this LAN discovery interval, with their recipients.
     pub(super) fn due(&mut self, round: u64) -> Vec<(NodeName, Update)> {
         let mut due = Vec::new();
         for (name, m) in &mut self.members {
@@ -296,7 +299,7 @@ impl Database {
         due
     }
 
-    /// The members that have never answered a link-state update, and so are assumed to run an older release.
+    /// The members that have never answered an interface report, and so are assumed to run an older release.
     pub(super) fn older_members(&self) -> impl Iterator<Item = &NodeName> {
         let is_older = |m: &Member| m.version.is_none() && m.copies >= COPIES_BEFORE_REPORT;
         let all = self.members.iter();

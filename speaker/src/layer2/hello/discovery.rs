@@ -17,29 +17,29 @@ use super::report::{Report, report};
 use super::topology::{Topology, topology};
 use crate::ownership::message::NodeName;
 
-/// How many broadcast hellos a LAN carries in a round. In a larger cluster, the other hellos go to one peer.
+/// The maximum number of broadcast hello (LAN discovery) frames per LAN and interval. In a larger cluster, the rest are unicast.
 const MAX_BROADCASTS_PER_ROUND: usize = 32;
-/// For how many hello intervals a reply to a hello is accepted.
+/// For how many hello intervals a reply to a hello (LAN discovery) frame is accepted.
 const REPLY_TIMEOUT_ROUNDS: u32 = 2;
-/// A neighbour that has sent no hello for this many broadcast periods counts as stopped.
+/// A neighbouring node counts as stopped if none of its hello (LAN discovery) frames arrives for this many broadcast intervals.
 const STOPPED_AFTER_PERIODS: u64 = 3;
-/// Where hellos are filtered, a member's subnet is probed by ARP or NDP once in this many broadcast periods.
+/// Where hello (LAN discovery) frames are filtered, a member's subnet is probed by ARP or NDP once in this many broadcast periods.
 const SEARCH_INTERVAL_PERIODS: u64 = 10;
 
-/// A frame or link-state update for the driver to send.
+/// A frame or interface report for the driver to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Output {
-    /// A hello to this MAC address, on its interface.
+    /// Send this hello (LAN discovery) frame to this MAC address, on the interface that the frame names.
     Hello(Mac, Hello),
     /// An ARP or NDP request on this interface.
     Resolve(u32, IpAddr),
     Update(NodeName, Update),
 }
 
-/// The result of processing a hello.
+/// The result of processing a hello (LAN discovery) frame.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Received {
-    /// The reply to the hello's sender. If it names a VIP, send it only if this node announces the VIP on that interface.
+    /// The reply to a received hello (LAN discovery) frame. Send a reply that names a VIP only if this node announces the VIP there.
     pub reply: Option<Hello>,
     /// The VIP that the hello's sender confirms it announces.
     pub announces: Option<IpAddr>,
@@ -56,13 +56,13 @@ pub(super) struct Discovery {
     interfaces: BTreeMap<u32, Interface>,
     /// The interface with this node's member IP.
     primary: Option<u32>,
-    /// The primary interface has no carrier.
+    /// This node's interface for node-to-node UDP traffic has no carrier.
     is_isolated: bool,
     database: Database,
     topology: Topology,
     /// Something has changed since the topology was computed.
     is_stale: bool,
-    /// The `RequestToAll` hellos answered in this round. A replayed request must not make all members flood its sender.
+    /// The broadcast discovery requests answered in this interval. Each is answered once, so that a replay cannot flood its sender.
     answered: BTreeSet<(u32, NodeName, u32)>,
 }
 
@@ -144,9 +144,9 @@ impl Discovery {
         &mut self.database
     }
 
-    /// Whether the link states of all live members have been applied.
+    /// Whether the interface reports of all live members have been applied.
     pub(super) fn is_complete(&self, waited: Duration) -> bool {
-        // A lost link-state update is resent within one hello interval.
+        // A lost interface report is resent within one hello interval.
         let is_late = waited > self.interval + self.interval / 10;
         !self.is_stale && self.database.is_complete(is_late)
     }
@@ -160,7 +160,7 @@ impl Discovery {
         )
     }
 
-    /// Records a member's link states, and returns an acknowledgement if requested.
+    /// Records a member's interface reports, and returns an acknowledgement if requested.
     pub(super) fn update(&mut self, from: &NodeName, update: Update) -> Option<Update> {
         self.is_stale = true;
         for adjacency in &update.adjacencies {
@@ -185,7 +185,7 @@ impl Discovery {
         update
     }
 
-    /// Processes a hello that arrived on interface `on` from a member or from this node.
+    /// Processes a hello (LAN discovery) frame that arrived on interface `on` from a member or from this node.
     pub(super) fn hello(
         &mut self,
         on: u32,
@@ -218,7 +218,8 @@ impl Discovery {
             Kind::Request(member) => *member == self.me,
             Kind::Reply => false,
         };
-        // An isolated node withholds its reply, so that a member that still reaches the cluster takes over the VIPs.
+        // If this node has lost carrier on its node-to-node interface and the asking node has not, do not confirm that this node announces
+        // the VIP. The asking node then takes the VIP over.
         let gives_way = hello.address.is_some() && self.is_isolated && !hello.is_isolated;
         let reply = (replies && !gives_way).then(|| Hello {
             kind: Kind::Reply,
@@ -274,7 +275,7 @@ impl Discovery {
         }
     }
 
-    /// Starts a hello round if one is due, and applies pending changes. `is_used` says whether a subnet has Service IPs.
+    /// Starts a LAN discovery interval if one is due, and applies pending changes. `is_used` says whether a subnet has Service IPs.
     pub(super) fn tick(&mut self, now: Duration, is_used: impl Fn(IpNet) -> bool) -> Vec<Output> {
         let (is_new_round, mut out) = (now >= self.next_round, Vec::new());
         self.is_stale = false;
@@ -337,7 +338,8 @@ impl Discovery {
         }
     }
 
-    /// Resolves one member's IP in each VIP subnet that no local interface is known to reach, because hellos may be filtered.
+    /// Resolves one member's IP in each VIP subnet that no local interface is known to reach, because hello (LAN discovery) frames may be
+    /// filtered.
     fn search(&self, turn: u64, is_used: impl Fn(IpNet) -> bool, out: &mut Vec<Output>) {
         let is_found = |net: &IpNet| self.topology.lans.values().any(|lan| lan.contains(net));
         let subnets = self.topology.subnets.keys();
@@ -361,7 +363,7 @@ impl Discovery {
         (self.database.member_count() + 1).div_ceil(MAX_BROADCASTS_PER_ROUND) as u64
     }
 
-    /// The oldest hello round that still counts. A neighbour whose last hello is older has stopped.
+    /// The number of the oldest discovery interval that counts as recent. A neighbour whose last hello frame is older counts as stopped.
     fn oldest_round(&self) -> u64 {
         self.round
             .saturating_sub(STOPPED_AFTER_PERIODS * self.period())
@@ -371,7 +373,8 @@ impl Discovery {
         self.token_offset.wrapping_add(now.as_millis() as u64)
     }
 
-    /// Builds a hello that asks whether `member` announces the VIP. `None` if the member's hellos do not arrive on interface `on`.
+    /// Builds a hello (LAN discovery) frame that asks whether `member` announces the VIP. `None` if the member's hellos do not arrive on
+    /// interface `on`.
     pub(super) fn probe_owner(
         &self,
         on: u32,
@@ -396,7 +399,7 @@ impl Discovery {
         (its != self.is_isolated && !self.has_stopped(on, mac)).then_some(self.is_isolated)
     }
 
-    /// Whether an open interface is on the LAN of a Service, or on one where hellos can tell the members that this node is isolated.
+    /// Whether an open interface leads to a subnet with VIPs (`is_used`), or receives other nodes' hello (LAN discovery) frames.
     pub(super) fn has_lan(&self, is_used: impl Fn(IpNet) -> bool) -> bool {
         let mut open = self.interfaces.iter().filter(|(_, i)| i.link().is_open);
         open.any(|(index, interface)| {
@@ -405,7 +408,7 @@ impl Discovery {
         }) || self.topology.standbys.iter().any(|(_, net)| is_used(*net))
     }
 
-    /// Whether a member's hellos arrive on an interface, or did until it fell silent.
+    /// Whether a member's hello (LAN discovery) frames arrive on an interface, or did until it fell silent.
     pub(super) fn sends_hellos(&self, on: u32, member: &NodeName) -> bool {
         let interface = self.interfaces.get(&on);
         interface.is_some_and(|i| i.neighbours().member_sends_hellos(member))
@@ -418,7 +421,8 @@ impl Discovery {
         told.chain(heard).map(|(mac, m)| (mac, m.clone())).collect()
     }
 
-    /// Whether the hellos from this MAC address have ceased. Then an ARP or NDP reply in its name comes from the cache of a switch.
+    /// Whether the hello (LAN discovery) frames from this MAC address have ceased. Then an ARP or NDP reply in its name comes from the
+    /// cache of a switch.
     pub(super) fn has_stopped(&self, on: u32, mac: Mac) -> bool {
         let heard = self
             .interfaces

@@ -32,7 +32,7 @@ const MAX_GATEWAYS: usize = 2;
 /// The maximum number of bridge ports hooked for direct forwarding. An nftables chain has room for 255 devices.
 const MAX_BRIDGE_PORTS: usize = 64;
 
-/// A hello of another member.
+/// A hello (LAN discovery) frame of another member.
 #[derive(Debug)]
 pub(in crate::layer2) struct ReceivedHello {
     pub member: NodeName,
@@ -41,18 +41,19 @@ pub(in crate::layer2) struct ReceivedHello {
     pub payload: Vec<u8>,
     /// The VIP that the sender confirms it announces.
     pub announces: Option<IpAddr>,
-    /// The VIP that the sender is checking this node still announces. The check implies that the sender is missing heartbeats.
+    /// The VIP for which the frame's sender asks whether this node still announces it. A node asks only when it misses the owner's
+    /// heartbeats.
     pub asks_for: Option<IpAddr>,
 }
 
-/// This node's hellos and link states.
+/// Runs LAN discovery for this node: exchanges hello frames and interface reports with the other nodes.
 #[derive(Debug)]
 pub(in crate::layer2) struct Hellos {
     me: NodeName,
     own_address: Option<IpAddr>,
     discovery: Discovery,
     sealer: Sealer,
-    /// Encoded link-state updates waiting to be sent, with their recipients.
+    /// Encoded interface reports waiting to be sent, with their recipients.
     updates: Vec<(NodeName, Vec<u8>)>,
     reports: History,
     lans_wanted_since: Option<Duration>,
@@ -63,7 +64,8 @@ pub(in crate::layer2) struct Hellos {
 }
 
 impl Hellos {
-    /// `round` is the time between two hellos, and `seed` a random number that was never used before.
+    /// Creates the LAN discovery driver. `round` is the interval between hello frames, and `seed` a random number that was never used
+    /// before.
     pub(in crate::layer2) fn new(me: NodeName, round: Duration, seed: u64) -> Self {
         Self {
             discovery: Discovery::new(me.clone(), round, seed),
@@ -96,8 +98,8 @@ impl Hellos {
         self.discovery.set_steering(steering);
     }
 
-    /// Recomputes [`Hellos::lans`], and returns true on a change. The first result waits for all members' link states: a restarted node
-    /// that omitted a member would reset that member's connections.
+    /// Recomputes [`Hellos::lans`], and returns true on a change. The first result waits for all members' interface reports: a restarted
+    /// node that omitted a member would reset that member's connections.
     pub(in crate::layer2) fn renew_lans(&mut self, now: Duration) -> bool {
         let waited = now.saturating_sub(*self.lans_wanted_since.get_or_insert(now));
         if self.lans.is_none() && !self.discovery.is_complete(waited) {
@@ -135,7 +137,8 @@ impl Hellos {
         self.discovery.database().reports()
     }
 
-    /// The other members' interfaces and hand-back reports. Renewed together with [`Hellos::lans`].
+    /// The other members' interfaces and their state for hand-back (forwarding TCP connections to a VIP's previous owner). Renewed together
+    /// with [`Hellos::lans`].
     pub(in crate::layer2) fn hand_back_view(&self) -> Option<&Arc<hand_back::View>> {
         self.hand_back_view.as_ref()
     }
@@ -160,7 +163,8 @@ impl Hellos {
         self.discovery.set_isolated(down.is_some());
     }
 
-    /// Sends the hellos and probes that are due. `is_used` says whether a subnet has Service IPs. Returns false if no work was due.
+    /// Sends the hello (LAN discovery) frames and probes that are due. `is_used` says whether a subnet has Service IPs. Returns false if no
+    /// work was due.
     pub(in crate::layer2) fn tick(
         &mut self,
         lan: &mut Lan,
@@ -194,12 +198,13 @@ impl Hellos {
         true
     }
 
-    /// Whether [`Hellos::tick`] should not wait for the next heartbeat.
+    /// Whether LAN discovery has work for [`Hellos::tick`] that cannot wait for the next heartbeat.
     pub(in crate::layer2) fn is_urgent(&self) -> bool {
         self.discovery.next_wakeup().is_zero()
     }
 
-    /// Processes a hello frame and replies to it. `announces` says whether this node may answer for a VIP on this interface.
+    /// Processes a hello (LAN discovery) frame and replies to it. `announces` says whether this node may answer for a VIP on this
+    /// interface.
     pub(in crate::layer2) fn receive(
         &mut self,
         (interface, frame): (u32, &[u8]),
@@ -231,7 +236,8 @@ impl Hellos {
         self.sealer.set_payload(payload);
     }
 
-    /// Sends a hello asking whether `member` still announces the VIP. Returns false if the member's hellos do not arrive on the interface.
+    /// Sends a hello (LAN discovery) frame asking whether `member` still announces the VIP. Returns false if the member's hellos do not
+    /// arrive on the interface.
     pub(in crate::layer2) fn probe_owner(
         &mut self,
         member: &NodeName,
@@ -247,7 +253,7 @@ impl Hellos {
         true
     }
 
-    /// Sends a hello once for each key, because a member may have any of them during key rotation.
+    /// Sends a hello (LAN discovery) frame once for each key, because a member may have any of them during key rotation.
     fn request(&mut self, hello: &Hello, to: Mac, lan: &mut Lan, keys: &Keys) {
         for frame in keys
             .ids()
@@ -257,7 +263,7 @@ impl Hellos {
         }
     }
 
-    /// Records a member's encoded link states, and queues an acknowledgement if requested.
+    /// Records a member's encoded interface reports, and queues an acknowledgement if requested.
     pub(in crate::layer2) fn update(&mut self, from: NodeName, payload: &[u8]) {
         match Update::decode_with(payload) {
             Ok((update, hand_back, report)) => {
@@ -279,7 +285,7 @@ impl Hellos {
         }
     }
 
-    /// The link states that must be sent to other members.
+    /// The interface reports that must be sent to other members.
     pub(in crate::layer2) fn take_updates(&mut self) -> Vec<(NodeName, Vec<u8>)> {
         std::mem::take(&mut self.updates)
     }
@@ -319,12 +325,12 @@ impl Hellos {
         asked.count() > 0
     }
 
-    /// Whether a member's hellos arrive on an interface, or did until it fell silent.
+    /// Whether a member's hello (LAN discovery) frames arrive on an interface, or did until it fell silent.
     pub(in crate::layer2) fn sends_hellos(&self, interface: u32, member: &NodeName) -> bool {
         self.discovery.sends_hellos(interface, member)
     }
 
-    /// Whether the hellos from this MAC address have ceased.
+    /// Whether the hello (LAN discovery) frames from this MAC address have ceased.
     pub(in crate::layer2) fn has_stopped(&self, interface: u32, mac: Mac) -> bool {
         self.discovery.has_stopped(interface, mac)
     }

@@ -13,25 +13,26 @@ use crate::ownership::wire::codec::{DecodeError, EncodeError, Reader, Writer};
 use crate::ownership::wire::keys::{KeyId, Keys};
 use crate::ownership::wire::seal::{Header, Kind as Envelope, sender_id};
 
-/// Local Experimental EtherType 1 (IEEE 802 section 9.2). Authentication distinguishes hellos from other frames that use it.
+/// Local Experimental EtherType 1 (IEEE 802 section 9.2). Authentication distinguishes hello (LAN discovery) frames from other frames that
+/// use it.
 pub const ETHERTYPE: u16 = 0x88b5;
 
 const REQUEST_TO_ALL: u8 = 1;
 const REQUEST: u8 = 2;
 const REPLY: u8 = 3;
 
-/// Who a hello is for.
+/// Who a hello (LAN discovery) frame is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Every member shall reply.
+    /// A LAN discovery request that every node must answer.
     RequestToAll,
-    /// This member shall reply.
+    /// A LAN discovery request that only the named node must answer.
     Request(NodeName),
-    /// The reply to a request.
+    /// The reply to a LAN discovery request.
     Reply,
 }
 
-/// The content of a hello frame.
+/// The content of a hello (LAN discovery) frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// Request or reply.
@@ -42,14 +43,14 @@ pub struct Hello {
     pub mac: Mac,
     /// A token that the reply echoes from the request, to prove that it is not a replay.
     pub token: u64,
-    /// In a request, the receiver replies only if it announces this VIP on the LAN. A reply echoes the VIP.
+    /// The VIP whose owner is being checked. The receiver of a request replies only if it announces this VIP, and echoes the VIP.
     pub address: Option<IpAddr>,
-    /// The interface through which the sender talks to the members has no carrier.
+    /// The sender's interface for node-to-node UDP traffic has no carrier.
     pub is_isolated: bool,
 }
 
 impl Hello {
-    /// Encodes the hello as plaintext, ready for encryption.
+    /// Encodes the hello (LAN discovery) frame as plaintext, ready for encryption.
     pub fn encode(&self) -> Result<Vec<u8>, EncodeError> {
         let mut w = Writer::default();
         match &self.kind {
@@ -71,7 +72,7 @@ impl Hello {
         Ok(w.finish())
     }
 
-    /// Decodes a decrypted hello.
+    /// Decodes a decrypted hello (LAN discovery) frame.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         Self::read(&mut Reader::new(bytes))
     }
@@ -93,7 +94,7 @@ impl Hello {
     }
 }
 
-/// Whether a frame may be a hello.
+/// Whether a frame may be a hello (LAN discovery) frame.
 pub fn has_ethertype(frame: &[u8]) -> bool {
     frame.get(12..14) == Some(&ETHERTYPE.to_be_bytes())
 }
@@ -104,18 +105,18 @@ pub(super) fn read_mac(r: &mut Reader<'_>) -> Result<Mac, DecodeError> {
     mac.is_unicast().then_some(mac).ok_or(wrong)
 }
 
-/// Encrypts this node's hellos, and authenticates and decrypts the hellos of all members.
+/// Encrypts this node's hello (LAN discovery) frames, and authenticates and decrypts the hellos of all members.
 #[derive(Debug)]
 pub struct Sealer {
     me: NodeName,
     header: Header,
     names: BTreeMap<u64, NodeName>,
-    /// Opaque bytes that are appended to each hello, behind their length.
+    /// Opaque bytes that are appended, with a length prefix, to each hello (LAN discovery) frame.
     payload: Vec<u8>,
 }
 
 impl Sealer {
-    /// `boot` is a random number that was never used before.
+    /// Creates the encryption state for hello (LAN discovery) frames. `boot` identifies this process, and must be random and never reused.
     pub fn new(me: NodeName, boot: u64) -> Self {
         let sender = sender_id(&me);
         Self {
@@ -135,17 +136,17 @@ impl Sealer {
         payload.clone_into(&mut self.payload);
     }
 
-    /// Sets the members whose hellos are accepted, including this node.
+    /// Sets the members whose hello (LAN discovery) frames are accepted, including this node.
     pub fn set_members<'a>(&mut self, members: impl Iterator<Item = &'a NodeName>) {
         self.names = members.map(|n| (sender_id(n), n.clone())).collect();
     }
 
-    /// Builds an encrypted hello frame. `None` if the key is unknown or a name is too long.
+    /// Builds an encrypted hello (LAN discovery) frame. `None` if the key is unknown or a name is too long.
     pub fn seal(&mut self, keys: &Keys, key: KeyId, to: Mac, hello: &Hello) -> Option<Vec<u8>> {
         self.header.counter += 1;
         let mut plain = hello.encode().ok()?;
         if !self.payload.is_empty() {
-            // `encode` omits `is_isolated` if it is false, but the payload must follow that flag.
+            // `encode` omits a false `is_isolated` flag. Write the flag here, because the decoder expects it before the payload.
             if !hello.is_isolated {
                 plain.push(0);
             }
@@ -162,7 +163,7 @@ impl Sealer {
         Some(w.finish())
     }
 
-    /// Decrypts a frame and returns its sender, key and hello. `None` if the frame is not a member's hello.
+    /// Decrypts a hello (LAN discovery) frame and returns its sender, key and content. `None` if the frame is not a member's hello.
     pub fn open(&self, keys: &Keys, frame: &[u8]) -> Option<(NodeName, KeyId, Hello)> {
         let (from, key, hello, _) = self.open_with_payload(keys, frame)?;
         Some((from, key, hello))

@@ -18,15 +18,15 @@ use super::siblings::Siblings;
 use super::stations::Stations;
 use crate::ownership::message::NodeName;
 
-/// For how many more hello rounds a reply counts as proof of reachability.
+/// For how many more LAN discovery intervals a reply counts as proof of reachability.
 const ANSWER_LIFETIME_ROUNDS: u64 = 2;
-/// How many consecutive hello rounds a peer must have better reachability before an interface is cut off. Longer than the lifetime of a
-/// reply that the peer received just before it was cut off itself.
+/// An interface counts as cut off from its LAN once another node has had better reachability there for this many discovery intervals.
+/// Exceeds `ANSWER_LIFETIME_ROUNDS`, so that the other node's stale replies expire first if it is cut off too.
 const CUT_OFF_ROUNDS: u32 = 4;
-/// Like `CUT_OFF_ROUNDS`, for an interface without a carrier. If the switch restarts, the peers need that time to report their own carrier
-/// loss.
+/// How many discovery intervals pass before an interface without a carrier counts as cut off from its LAN. If the whole switch restarts,
+/// the other nodes need that time to report their own carrier loss.
 const CUT_OFF_ROUNDS_WHILE_DOWN: u32 = 3;
-/// For how many broadcast periods a frame from another local interface shows that both are on one LAN.
+/// For how many intervals between discovery broadcasts a frame from another local interface proves that both are on one LAN.
 const SIBLING_LIFETIME_PERIODS: u64 = 3;
 
 /// The host's configuration of a LAN-facing interface.
@@ -45,16 +45,16 @@ pub(super) struct LocalLink {
     pub is_open: bool,
 }
 
-/// The current hello round: one interval in which each interface may send a hello.
+/// The current LAN discovery interval, in which each interface may send a hello.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Round {
     pub number: u64,
-    /// A hello is a broadcast once in so many rounds.
+    /// An interface broadcasts its hello (LAN discovery) frame once in this many intervals.
     pub period: u64,
     pub now: Duration,
 }
 
-/// The hello and the ARP or NDP requests that an interface sends in one hello round.
+/// The hello and the ARP or NDP requests that an interface sends in one LAN discovery interval.
 #[derive(Debug, Default)]
 pub(super) struct RoundProbes {
     pub hello: Option<(Mac, Kind)>,
@@ -67,15 +67,15 @@ pub(super) struct Interface {
     link: LocalLink,
     /// Whether the interface has ever had open sockets. The subnets of a spare, uncabled interface must not count as a LAN.
     was_open: bool,
-    /// The interface has sent no request since it was opened.
+    /// The interface has sent no LAN discovery request since it was opened.
     is_new: bool,
     neighbours: Neighbours,
     siblings: Siblings,
     stations: Stations,
-    /// The IP and hello round of the last ARP or NDP reply from a member (`peer_answer`) and from another host (`host_answer`).
+    /// The IP and LAN discovery interval of the last ARP or NDP reply from a member (`peer_answer`) and from another host (`host_answer`).
     peer_answer: Option<(IpAddr, u64)>,
     host_answer: Option<(IpAddr, u64)>,
-    /// For how many consecutive hello rounds another member on this LAN has had better reachability.
+    /// For how many consecutive LAN discovery intervals another member on this LAN has had better reachability.
     behind: u32,
 }
 
@@ -93,7 +93,7 @@ impl Interface {
         &self.link
     }
 
-    /// Whether the interface was just opened and should send a hello without waiting for the next round.
+    /// Whether the interface was just opened and should send a hello (LAN discovery) frame without waiting for the next round.
     pub(super) fn is_new(&self) -> bool {
         self.is_new && self.link.is_open
     }
@@ -120,8 +120,8 @@ impl Interface {
             && other.siblings.receives_from(self.link.index)
     }
 
-    /// An IP to resolve so that `other`, a local interface in a shared subnet, receives a frame from this one. `None` if hellos
-    /// already arrive there.
+    /// An IP to request by ARP or NDP, to test whether `other`, a local interface in the same subnet, receives this interface's frames.
+    /// `None` if hello (LAN discovery) frames already show that.
     pub(super) fn probe_target_for(
         &self,
         other: &Self,
@@ -160,7 +160,7 @@ impl Interface {
         for remote in all.links().filter(|remote| remote.link.mac == mac) {
             is_new |= self.neighbours.resolved(remote);
         }
-        // A member answers ARP for all its IPs on each of its interfaces, and so on a wrong LAN too.
+        // Linux answers ARP for any local IP on any interface, so check that the reply came from a remote interface expected on this LAN.
         let peers = self.peers(all);
         let is_peer = |r: &RemoteLink<'_>| peers.iter().any(|p| std::ptr::eq(p.link, r.link));
         let its = all.links().filter(|remote| remote.link.mac == mac);
@@ -171,7 +171,7 @@ impl Interface {
         {
             return is_new;
         }
-        // A router may answer in the peer's place, if the switch isolates its ports.
+        // Match the other node by IP and not by MAC address: with isolated switch ports, a router may answer for the node (proxy ARP).
         let has_it = |peer: &RemoteLink<'_>| addresses(*peer).any(|its| its == address);
         let subnets = self.subnets(all);
         if peers.iter().any(has_it) {
@@ -220,8 +220,8 @@ impl Interface {
         }
     }
 
-    /// Compares this interface's reachability with its peers'. `is_new_round` is true if time has passed since the last call. Returns
-    /// the link state, unless other members do not need it, as for a pod's interface.
+    /// Compares this interface's reachability with that of other nodes on its LAN. `is_new_round`: a new discovery interval has begun.
+    /// Returns the interface's state to report, or `None` if other nodes do not need it, as for a pod's interface.
     pub(super) fn judge(
         &mut self,
         all: &Database,
@@ -230,7 +230,8 @@ impl Interface {
     ) -> Option<LinkState> {
         let peers = self.peers(all);
         let own = self.reachability(&peers, round);
-        // A subnet may be on two LANs on purpose, as at two sites.
+        // One subnet may span two separate LANs, as at two sites. So an interface that reaches any host is compared only with nodes seen on
+        // it.
         let is_comparable = |p| own < Reachability::Hosts || self.neighbours.contains(p);
         let is_better = |p: RemoteLink<'_>| p.is_up && p.link.reachability > own;
         let mut better = peers
@@ -240,7 +241,8 @@ impl Interface {
         if better.peek().is_none() {
             self.behind = 0;
         } else if is_new_round && better.any(|p| all.is_up_to_date(p.member)) {
-            // Only link states sent after this node's fault count: older ones do not show that the fault has spared the peer.
+            // Count this interface as worse only against nodes that reported after its fault: an older report may hide that they have the
+            // fault too.
             self.behind = self.behind.saturating_add(1);
         }
         let matters = !self.link.addresses.is_empty() || !self.neighbours.is_empty();
@@ -283,7 +285,7 @@ impl Interface {
         self.neighbours.age(|m| all.is_alive(m), has_moved);
     }
 
-    /// The requests to send at the start of a hello round. As long as the next peer by name replies, that is one hello.
+    /// The discovery requests that this interface sends in one interval: a single hello frame, as long as the next node by name replies.
     pub(super) fn ask(&mut self, me: &NodeName, all: &Database, round: Round) -> RoundProbes {
         let mut questions = RoundProbes::default();
         if !self.link.is_open {
@@ -298,7 +300,7 @@ impl Interface {
         peers.retain(|peer| peer.is_up);
         let before_me = peers.partition_point(|peer| peer.member < me);
         peers.rotate_left(before_me);
-        // A peer that reaches no member is unlikely to reach this one.
+        // Probe well-connected nodes first: a node that reaches no other node is unlikely to reach this one.
         peers.sort_by_key(|peer| peer.link.reachability != Reachability::Members);
         let is_broadcast = round.number.is_multiple_of(round.period);
         let next = peers.iter().find(|p| self.neighbours.sends_hellos(**p));
@@ -318,8 +320,8 @@ impl Interface {
         questions
     }
 
-    /// The IPs to resolve when hellos go unanswered: the peer that replied in the last round, or else another peer plus the host that
-    /// replied or all candidate hosts.
+    /// The IPs to probe by ARP or NDP when hello (LAN discovery) frames go unanswered. If a node has just replied, only its IP. Otherwise
+    /// the next node's IP, plus the LAN host that has just replied or, failing that, all candidate hosts.
     fn fallback(&self, peers: &[RemoteLink<'_>], round: Round) -> Vec<IpAddr> {
         let just_now = |answer: Option<(IpAddr, u64)>| {
             answer.and_then(|(address, at)| (round.number <= at + 1).then_some(address))

@@ -57,7 +57,8 @@ pub(super) fn lans(
     }
 }
 
-/// The interfaces of the members that take part in hand-back, by one address of each family that is in a subnet of this node.
+/// The interfaces of the nodes that support hand-back (forwarding TCP connections to a VIP's previous owner). Each is keyed by one IP per
+/// family that is in a subnet of this node.
 pub(super) fn neighbours(all: &Database) -> BTreeMap<IpAddr, Neighbour> {
     let own_links = |to: IpAddr| {
         all.own().iter().filter(move |own| {
@@ -97,7 +98,7 @@ fn reached<'a>(interface: &Interface, all: &'a Database) -> Vec<RemoteLink<'a>> 
             .filter(|remote| neighbours.has_met(*remote))
             .collect()
     } else {
-        // Without hellos, one member's ARP reply stands for all members in the subnet.
+        // No hello (LAN discovery) frames arrive here, so take one node's ARP reply as proof that all nodes in the subnet are reachable.
         interface.peers(all)
     };
     links.retain(|remote| !remote.link.cut_off);

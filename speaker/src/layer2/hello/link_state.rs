@@ -12,15 +12,17 @@ use crate::member_report::MemberReport;
 use crate::ownership::message::MAX_OPAQUE;
 use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 
-/// The octets before the first link state.
+/// The size of the header that precedes the list of interfaces in a node's encoded interface report.
 const HEADER_BYTES: usize = 18;
-/// One octet each for the number of adjacencies, the [`Steering`], and the forwarding method.
+/// The size of the fixed fields after the interface list in a node's report: the adjacency count, [`Steering`] and the forwarding method.
 const TRAILER_BYTES: usize = 3;
-/// The direct forwarding version whose link-state updates carry [`KeptFlows`].
+/// The direct forwarding version whose interface reports carry [`KeptFlows`].
 const KEPT_FLOWS: u8 = 2;
-/// The sizes of the steering version, the `servers`, `unanswerable` and `buckets` of [`KeptFlows`], and the mask of routers.
+/// The maximum size of the optional fields in a node's interface report: the direct forwarding version, the three fields of [`KeptFlows`],
+/// and the bit mask of BGP routers.
 const MAX_REPORT_BYTES: usize = 1 + 8 + 18 + 128 + 8;
-/// The tags of a hand-back [`Report`], which follows the BGP router mask. Only `KEEPS_SOME` is followed by a hash bucket bitmap.
+/// The wire tags of a [`Report`] on hand-back (forwarding TCP connections to a VIP's previous owner). Only `KEEPS_SOME` is followed by a
+/// bitmap of flow hash buckets.
 const ABSENT: u8 = 0;
 const STARTING: u8 = 1;
 const KEEPS_NONE: u8 = 2;
@@ -35,7 +37,7 @@ pub(super) const MAX_SUBNETS: usize = 8;
 pub enum Reachability {
     /// The interface is down, or has no socket.
     Down,
-    /// No host or member replies.
+    /// No other node or LAN host replies on the interface.
     Nobody,
     /// A host in the interface's subnets replies, but no member does.
     Hosts,
@@ -49,7 +51,7 @@ pub enum Steering {
     /// The member does not accept packets sent by direct forwarding.
     #[default]
     Unsupported,
-    /// The member's proxy is starting, so its kernel keeps its previous behaviour.
+    /// The node's proxy is starting. Until it has synced, the kernel handles direct forwarding as the previous agent configured it.
     Starting,
     /// The member accepts packets sent by direct forwarding.
     Ready,
@@ -68,11 +70,12 @@ pub struct LinkState {
     pub addresses: Vec<IpNet>,
     /// Whether members, only other hosts, or nobody replies on the interface.
     pub reachability: Reachability,
-    /// Another member has had better reachability on this LAN for some time.
+    /// Whether the interface counts as cut off from its LAN, because another node has had better reachability there for some time.
     pub cut_off: bool,
 }
 
-/// Two interfaces, one on an update's sender and one on its receiver, that have exchanged hellos. Reminds a restarted receiver.
+/// A pair of interfaces on two nodes that have exchanged hello (LAN discovery) frames. One node reports the pair to the other, so that a
+/// restarted agent relearns its neighbours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Adjacency {
     /// The index of the sender's interface.
@@ -83,24 +86,26 @@ pub struct Adjacency {
     pub mac: Mac,
 }
 
-/// The link states of one member.
+/// One node's versioned report of its interfaces and forwarding state, sent to each other node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
-    /// The version of the sender's link states. Begins at a random number and rises with each change.
+    /// The version of the sender's interface reports. Begins at a random number and rises with each change.
     pub version: u64,
-    /// The version of the receiver's link states that the sender has.
+    /// Acknowledges the latest version of the receiver's interface report that the sender has received.
     pub ack: u64,
-    /// The receiver has not acknowledged this version, and shall answer with an update of its own.
+    /// Asks the receiver to acknowledge this interface report by replying with its own.
     pub wants_ack: bool,
     /// The sender's interfaces. Any that do not fit in a datagram are omitted.
     pub links: Vec<LinkState>,
-    /// The pairs of sender and receiver interfaces that have exchanged hellos. Any that do not fit in the datagram are omitted.
+    /// The pairs of sender and receiver interfaces that have exchanged hello (LAN discovery) frames. Any that do not fit in the datagram
+    /// are omitted.
     pub adjacencies: Vec<Adjacency>,
     /// Whether the sender accepts packets sent by direct forwarding.
     pub steering: Steering,
     /// The sender's `--forwarding`. It is `Nat` if the sender does not support direct forwarding.
     pub forwarding: Forwarding,
-    /// The flows that the sender still serves in other nodes' hash buckets. Requires version 2 of the direct forwarding rules.
+    /// The direct server return flows that the sender still serves although their hash buckets now map to other nodes. Requires version 2
+    /// of the direct forwarding rules.
     pub kept: Option<KeptFlows>,
     /// A bit mask of the routers with which the sender has a BGP session, as in [`ferrolb_api::bgp::OtherNode`].
     pub routers: u64,
@@ -153,12 +158,12 @@ impl LinkState {
 }
 
 impl Update {
-    /// Encodes the update in at most [`MAX_OPAQUE`] octets.
+    /// Encodes the interface report in at most [`MAX_OPAQUE`] octets.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_with(Report::Absent, None)
     }
 
-    /// Encodes the update, followed by the sender's hand-back report and its [`MemberReport`].
+    /// Encodes the interface report, followed by the sender's connection hand-back state and its [`MemberReport`].
     pub(super) fn encode_with(&self, hand_back: Report, member: Option<&MemberReport>) -> Vec<u8> {
         let member = member.map(MemberReport::encode).unwrap_or_default();
         let hands_back = hand_back != Report::Absent || !member.is_empty();
@@ -218,12 +223,12 @@ impl Update {
         w.finish()
     }
 
-    /// Decodes an update. All fields after the link states are optional, and trailing octets are ignored.
+    /// Decodes a node's interface report. All fields after the list of interfaces are optional, and trailing octets are ignored.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         Ok(Self::decode_with(bytes)?.0)
     }
 
-    /// Decodes an update, and the sender's reports that follow it.
+    /// Decodes a node's interface report, and the connection hand-back state and `MemberReport` that follow it.
     pub(super) fn decode_with(
         bytes: &[u8],
     ) -> Result<(Self, Report, Option<MemberReport>), DecodeError> {
@@ -257,7 +262,8 @@ impl Update {
     }
 }
 
-/// Encodes a hand-back report. If its bitmap of flow hash buckets does not fit, the report claims all buckets.
+/// Encodes the state of hand-back (forwarding TCP connections to a VIP's previous owner). If the bitmap of flow hash buckets does not fit,
+/// all buckets are reported as in use.
 fn write_hand_back(w: &mut Writer, report: Report, following_bytes: usize) {
     let has_room = w.as_slice().len() + size_of::<Buckets>() + following_bytes < MAX_OPAQUE;
     match report {

@@ -10,8 +10,8 @@ use super::database::RemoteLink;
 use super::frame::{Hello, Kind};
 use crate::ownership::message::NodeName;
 
-/// After this many missed hellos, an alive member is assumed to send none on this LAN. That takes longer than any member may be
-/// silent.
+/// After this many missed hello (LAN discovery) frames, a running node is assumed to send none on this LAN. A failed node is declared dead
+/// sooner, so the two cases are not confused.
 const MAX_MISSED_HELLOS: u32 = 10;
 
 /// A member, and the index of its interface.
@@ -20,14 +20,15 @@ pub(super) type NeighbourId = (NodeName, u32);
 #[derive(Debug, Default)]
 struct Neighbour {
     mac: Mac,
-    /// The round of the neighbour's last hello. `None`: it is known by ARP, or its hellos have ceased while it was alive.
+    /// The discovery interval in which the neighbour's last hello frame arrived. `None`: the neighbour is known only by ARP, or its hello
+    /// frames stopped while it was alive.
     heard: Option<u64>,
-    /// The round of the neighbour's last reply, which shows that frames pass in both directions.
+    /// The discovery interval of the neighbour's last reply, which shows that frames pass in both directions.
     replied: Option<u64>,
     missed: u32,
-    /// The neighbour has sent a hello at some time, so it is not known by ARP alone.
+    /// The neighbour has sent a hello (LAN discovery) frame at some time, so it is not known by ARP alone.
     has_sent_hello: bool,
-    /// The `is_isolated` flag of the neighbour's last hello.
+    /// Whether the neighbour last reported that its interface for node-to-node UDP traffic has no carrier.
     is_isolated: bool,
 }
 
@@ -40,7 +41,7 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Records a hello. Returns whether its sender is a new neighbour.
+    /// Records a hello (LAN discovery) frame. Returns whether its sender is a new neighbour.
     pub(super) fn hello(&mut self, from: &NodeName, hello: &Hello, round: u64) -> bool {
         let id = (from.clone(), hello.interface);
         let (mac, is_reply) = (hello.mac, hello.kind == Kind::Reply);
@@ -70,7 +71,8 @@ impl Neighbours {
         is_new
     }
 
-    /// Ages all neighbours by one hello period. A neighbour that has missed too many hellos is removed if it `has_moved`.
+    /// Ages all neighbours by one hello period. A neighbour that has missed too many hello (LAN discovery) frames is removed if it
+    /// `has_moved`.
     pub(super) fn age(
         &mut self,
         is_alive: impl Fn(&NodeName) -> bool,
@@ -107,12 +109,14 @@ impl Neighbours {
         self.contains(remote) || self.former.contains_key(&id(remote))
     }
 
-    /// Whether `remote` should reply on this interface. Former neighbours count only while there is no other.
+    /// Whether `remote` should reply on this interface. Neighbours known only from their own reports count only while none is seen
+    /// directly.
     pub(super) fn expects(&self, remote: RemoteLink<'_>) -> bool {
         self.contains(remote) || self.is_empty() && self.former.contains_key(&id(remote))
     }
 
-    /// The interfaces of a member with which hellos were exchanged. Former ones count, so that members can restart one by one.
+    /// The interfaces of `member` that have exchanged hello (LAN discovery) frames with this interface. Includes those known only from the
+    /// member's reports, so that the list survives a rolling restart.
     pub(super) fn adjacent(&self, member: &NodeName) -> BTreeMap<u32, Mac> {
         let its = (member.clone(), 0)..=(member.clone(), u32::MAX);
         let former = self.former.range(its.clone()).map(|(id, mac)| (id.1, *mac));
@@ -128,14 +132,14 @@ impl Neighbours {
         self.table.contains_key(&id(remote))
     }
 
-    /// Whether hellos from `remote` arrive, or did until its member fell silent.
+    /// Whether hello (LAN discovery) frames from `remote` arrive, or did until its member fell silent.
     pub(super) fn sends_hellos(&self, remote: RemoteLink<'_>) -> bool {
         self.table
             .get(&id(remote))
             .is_some_and(|n| n.heard.is_some())
     }
 
-    /// Whether hellos arrive from any of the member's interfaces, or did until the member fell silent.
+    /// Whether hello (LAN discovery) frames arrive from any of the member's interfaces, or did until the member fell silent.
     pub(super) fn member_sends_hellos(&self, member: &NodeName) -> bool {
         let mut its = self
             .table
@@ -143,18 +147,18 @@ impl Neighbours {
         its.any(|(_, n)| n.heard.is_some())
     }
 
-    /// Whether hellos from `remote` have arrived, but none since `oldest_round`.
+    /// Whether hello (LAN discovery) frames from `remote` have arrived, but none since `oldest_round`.
     pub(super) fn has_stopped(&self, remote: RemoteLink<'_>, oldest_round: u64) -> bool {
         let neighbour = self.table.get(&id(remote));
         neighbour.is_some_and(|n| n.has_sent_hello && n.heard.is_none_or(|at| at < oldest_round))
     }
 
-    /// The hello round of the last reply from `remote`.
+    /// The LAN discovery interval of the last reply from `remote`.
     pub(super) fn replied(&self, remote: RemoteLink<'_>) -> Option<u64> {
         self.table.get(&id(remote))?.replied
     }
 
-    /// The round of the last hello from this MAC address.
+    /// The discovery interval in which the last hello frame from this MAC address arrived.
     pub(super) fn last_hello(&self, mac: Mac) -> Option<u64> {
         self.table
             .values()
@@ -163,7 +167,7 @@ impl Neighbours {
             .max()?
     }
 
-    /// The `is_isolated` flag of the last hello from `mac`. `None` if its hellos do not arrive.
+    /// Whether the node at `mac` last reported no carrier on its node-to-node interface. `None` if its hello frames do not arrive.
     pub(super) fn is_isolated(&self, mac: Mac) -> Option<bool> {
         let its = self.table.values().filter(|n| n.mac == mac);
         let last = its.max_by_key(|n| n.heard)?;

@@ -9,17 +9,19 @@ use crate::ownership::message::NodeName;
 use crate::problem::Problem;
 use crate::snapshot::Note;
 
-/// How many consecutive hello rounds a problem or note must last before it is reported: members learn of a change at different times.
+/// How many consecutive LAN discovery intervals a problem or note must last before it is reported: members learn of a change at different
+/// times.
 const REPORT_DELAY_ROUNDS: usize = 3;
 
-/// The status problems and notes found in one hello round.
+/// The status problems and notes found in one LAN discovery interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::layer2) struct Report {
     pub problems: Vec<Problem>,
     pub notes: Vec<Note>,
 }
 
-/// Builds one round's report. Each open interface comes with whether it may carry VIPs; faults on other interfaces are not problems.
+/// Lists the interface problems and status notes of one discovery interval. Each open interface comes with whether it may carry VIPs;
+/// faults on other interfaces are not problems.
 pub(super) fn report<'a>(
     interfaces: impl Iterator<Item = (&'a Interface, bool)>,
     all: &Database,
@@ -42,7 +44,8 @@ pub(super) fn report<'a>(
             let better = those(&|p| p.link.reachability > own);
             problems.extend(better.map(|members| Problem::CutOff { interface, members }));
         } else if is_used {
-            // Members that have never exchanged frames may be on switch ports that are meant to be isolated.
+            // Report a split LAN only for nodes that were once seen on this interface: other nodes may be on deliberately isolated switch
+            // ports.
             let lost = those(&|p| p.link.reachability == own && neighbours.contains(p));
             problems.extend(lost.map(|members| Problem::SplitLan { interface, members }));
         }
@@ -57,7 +60,7 @@ fn names<'a>(members: impl Iterator<Item = &'a NodeName>) -> Option<Vec<String>>
     (!names.is_empty()).then_some(names)
 }
 
-/// The status reports of recent hello rounds, and the problems and notes that persisted through them.
+/// The status reports of recent LAN discovery intervals, and the problems and notes that persisted through them.
 #[derive(Debug, Default)]
 pub(super) struct History {
     rounds: VecDeque<Report>,
@@ -65,14 +68,14 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Adds one hello round's report. Returns whether [`History::lasting`] has changed.
+    /// Adds one LAN discovery interval's report. Returns whether [`History::lasting`] has changed.
     pub(super) fn push(&mut self, mut report: Report) -> bool {
         self.rounds.resize(REPORT_DELAY_ROUNDS, Report::default());
         self.rounds.pop_front();
         self.rounds.push_back(report.clone());
         let always = |has: &dyn Fn(&Report) -> bool| self.rounds.iter().all(has);
         report.notes.retain(|n| always(&|r| r.notes.contains(n)));
-        // `CutOff` already has its own delay.
+        // Report a cut-off interface at once: its detection already includes a delay.
         let is_cut_off = |p: &Problem| matches!(p, Problem::CutOff { .. });
         report
             .problems

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 struct Sibling {
-    /// The hello round in which the other local interface's last frame arrived. `None` once expired.
+    /// The LAN discovery interval in which the other local interface's last frame arrived. `None` once expired.
     heard: Option<u64>,
-    /// The round in which the other local interface's last hello arrived. `None` once expired.
+    /// The discovery interval in which the last hello frame from another local interface arrived. `None` once expired.
     hello: Option<u64>,
 }
 
@@ -22,7 +22,7 @@ impl Siblings {
         sibling.heard.replace(round).is_none()
     }
 
-    /// Expires frames seen before round `oldest`.
+    /// Forgets the frames from other local interfaces that arrived before discovery interval `oldest`.
     pub(super) fn age(&mut self, oldest: u64) {
         for sibling in self.0.values_mut() {
             sibling.heard.take_if(|at| *at < oldest);

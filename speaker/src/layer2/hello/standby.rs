@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use super::database::{Database, RemoteLink};
 use super::interface::Interface;
 
-/// The active standby interfaces, each with the subnet that it covers. A neighbour has stopped if its last hello is from before
-/// `oldest_round`.
+/// The local interfaces without an IP that announce VIPs in place of a failed interface, each with the subnet that it covers. Nodes last
+/// seen before discovery interval `oldest_round` count as stopped.
 pub(super) fn standbys(
     interfaces: &BTreeMap<u32, Interface>,
     all: &Database,
@@ -42,16 +42,16 @@ fn has_failed(first: &Interface, standby: &Interface, all: &Database, oldest_rou
     if first.link().is_open {
         return !all.reaches_members(first.link().index) && !first.is_sibling_of(standby);
     }
-    // If the members talk through the dead interface, link states no longer arrive, and only hellos show that a peer is gone.
+    // If node-to-node traffic used the failed interface, `is_up` is stale. So also check whether the peer's hello frames have stopped.
     let is_gone = |peer: &RemoteLink<'_>| {
         !peer.is_up || standby.neighbours().has_stopped(*peer, oldest_round)
     };
-    // Let other members take the VIPs first: this node's return routes may still lead to the dead interface.
+    // Use a spare interface only after other nodes could have taken the VIPs: this node's return routes may still use the failed interface.
     first.is_cut_off() || first.peers(all).iter().all(is_gone)
 }
 
-/// Whether `standby` is on the LAN of `net`. Members in the subnet are the better evidence, because the failed interface may have been
-/// on the wrong VLAN.
+/// Whether the spare interface `standby` is on the LAN of subnet `net`. Frames from other nodes in the subnet decide, if there are such
+/// nodes, because this node's own interfaces in the subnet (`numbered`) may have been on the wrong VLAN.
 fn is_on_lan(standby: &Interface, net: IpNet, numbered: &[&Interface], all: &Database) -> bool {
     let working = all.links().filter(|r| r.is_up && !r.link.cut_off);
     let witnesses: Vec<_> = working

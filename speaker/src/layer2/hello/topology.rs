@@ -29,9 +29,9 @@ pub(crate) struct Topology {
     pub siblings: BTreeSet<(u32, u32)>,
     /// The members, including this node, that are cut off from a LAN that another member reaches, each with the interface name.
     pub lost: BTreeSet<(NodeName, String)>,
-    /// The members in `lost` that have no interface left in a subnet, each with the subnet.
+    /// The nodes whose interfaces in a subnet are all cut off from the LAN, each with that subnet.
     pub lost_subnets: BTreeSet<(NodeName, IpNet)>,
-    /// Interfaces of this node without an address, each with a subnet whose interfaces have failed.
+    /// This node's interfaces without an IP that announce VIPs in place of a failed interface, each with the subnet that it covers.
     pub standbys: BTreeSet<(u32, IpNet)>,
 }
 

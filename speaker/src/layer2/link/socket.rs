@@ -37,7 +37,7 @@ pub enum Protocol {
     Arp,
     /// Neighbour discovery, for IPv6.
     Ndp,
-    /// The members' hellos.
+    /// The hello frames with which ferrolb nodes discover each other on a LAN.
     Hello,
 }
 
@@ -180,7 +180,7 @@ fn read<T>(fd: &OwnedFd, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Optio
 
 /// A frame without its VLAN tag. The kernel keeps the tag for a VLAN interface with `reorder_hdr off`.
 fn untagged(frame: &mut [u8]) -> &[u8] {
-    // IEEE 802.1Q and 802.1ad.
+    // Match the VLAN tag types of IEEE 802.1Q (0x8100) and 802.1ad (0x88a8).
     let Some([0x81, 0x00, _, _, ..] | [0x88, 0xa8, _, _, ..]) = frame.get(ETHERTYPE_OFFSET..)
     else {
         return frame;

@@ -1,4 +1,5 @@
-//! Rules 3 and 21: when this node may choose a VIP's owner, by its name order among the synchronised members, and which node gets the VIP.
+//! When this node may choose a VIP's owner, by its name order among the synchronised members, and which node gets the VIP. See rules 3 and
+//! 21 in docs/design/protocol.md.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -8,7 +9,7 @@ use super::rules::score;
 use crate::ownership::message::NodeName;
 use crate::ownership::timers::Timers;
 
-/// The last position, in member name order, that may choose VIP owners. Later members would all act at the same time.
+/// Nodes take turns, in name order, to choose an owner for an unowned VIP. This is the last position in that order that gets a turn.
 pub(crate) const LAST_RANK: u32 = 5;
 
 /// A VIP that needs a new owner, or that another node may suit better than its current owner.
@@ -16,8 +17,8 @@ pub(crate) const LAST_RANK: u32 = 5;
 pub(crate) struct Orphan {
     /// Since when some node has been able to take the VIP.
     placeable: Option<Duration>,
-    /// The VIP was never claimed, or for a while no node could take it. Placing it is not a failover, so placement may wait until the
-    /// nodes know of it. Otherwise the first node to learn would get all such VIPs.
+    /// The VIP never had an owner, or no node could take it for a while. Choosing an owner may then wait until all nodes know the VIP.
+    /// Otherwise the first node to learn of such VIPs would get them all.
     fresh: bool,
     /// All alive members could take the VIP, so placement need not wait.
     everyone: bool,

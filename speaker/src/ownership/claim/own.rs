@@ -1,4 +1,4 @@
-//! Which VIPs this node answers for, and how long it continues after it became ineligible (rule 5).
+//! Which VIPs this node answers for, and how long it continues after it became ineligible (rule 5 in docs/design/protocol.md).
 //!
 //! An owner that becomes ineligible answers until its successor reports its claim, so a planned move leaves no gap. It answers for the
 //! grace period while nobody has taken the VIP, and for `Timers::tail` once another node has named a successor.

@@ -1,4 +1,4 @@
-//! Rules 1 and 6: which of two claims to a VIP is better, and which epoch a new claim gets.
+//! Which of two claims to a VIP is better, and which epoch a new claim gets. See rules 1 and 6 in docs/design/protocol.md.
 //!
 //! Pure comparisons. The order depends on which members the caller sees as live, so all nodes share it only once their views
 //! agree. For one view the order is total and merging claims is commutative.
@@ -14,9 +14,9 @@ use crate::ownership::message::{ClaimEntry, NodeName};
 pub struct Claim {
     /// The node that claims the VIP.
     pub node: NodeName,
-    /// Later claims have higher epochs.
+    /// The generation number of the VIP ownership claim. Later claims have higher epochs.
     pub epoch: u64,
-    /// No majority of the known nodes has confirmed the claim.
+    /// No majority of the known nodes has confirmed the VIP ownership claim.
     pub provisional: bool,
 }
 
@@ -31,7 +31,7 @@ impl From<&ClaimEntry> for Claim {
 }
 
 impl Claim {
-    /// Converts the claim to its wire form.
+    /// Converts the VIP ownership claim to its wire form.
     pub fn entry(&self, addr: IpAddr) -> ClaimEntry {
         ClaimEntry {
             addr,
@@ -52,8 +52,8 @@ pub fn score(addr: &IpAddr, node: &NodeName) -> u64 {
     hash::pair(hash::addr(addr), hash::bytes(node.as_str().as_bytes()))
 }
 
-/// Rule 1: compares two claims to a VIP. The claimant with the better `standing` (liveness) wins, then a confirmed claim, the higher epoch,
-/// the rendezvous hash score, and finally the name. `Greater` means that `a` is the better claim.
+/// Compares two claims to a VIP. The claimant with the better `standing` (liveness) wins, then a confirmed claim, the higher epoch, the
+/// rendezvous hash score, and finally the name. `Greater` means that `a` is the better claim. See rule 1 in docs/design/protocol.md.
 pub fn order<Standing: Ord>(
     addr: &IpAddr,
     a: &Claim,
@@ -68,8 +68,8 @@ pub fn order<Standing: Ord>(
         .then_with(|| a.node.cmp(&b.node))
 }
 
-/// Rule 6: the epoch of a new claim. Higher than every epoch seen for this VIP, and rising even when all nodes have restarted. `wall` is
-/// Unix time in milliseconds. A wrong clock does no harm.
+/// The epoch (generation number) of a new VIP ownership claim. Higher than every epoch seen for this VIP, and rising even when all nodes
+/// have restarted. `wall` is Unix time in milliseconds. A wrong clock does no harm. See rule 6 in docs/design/protocol.md.
 pub fn next_epoch(highest: u64, wall: u64) -> u64 {
     highest.saturating_add(1).max(wall)
 }

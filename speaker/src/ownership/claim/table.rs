@@ -11,14 +11,14 @@ use std::time::Duration;
 use super::rules::Claim;
 use crate::ownership::message::{ClaimEntry, NodeName};
 
-/// The maximum number of claims for unknown VIPs that are kept.
+/// The maximum number of ownership claims stored for VIPs that this node has not learnt of yet.
 const MAX_EARLY_CLAIMS: usize = 16_384;
 
-/// The best known claim and highest epoch for one VIP.
+/// One VIP's winning ownership claim, and the highest epoch (generation number) of any claim to the VIP.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Slot {
     pub(crate) claim: Option<Claim>,
-    /// The highest epoch ever seen for the VIP.
+    /// The highest epoch (generation number) seen in any ownership claim to the VIP.
     pub(crate) highest: u64,
 }
 
@@ -110,7 +110,7 @@ impl Claims {
         slot.claim = claim;
     }
 
-    /// Removes and returns all VIP claims, but keeps each VIP's highest epoch.
+    /// Removes and returns all VIP ownership claims, but keeps each VIP's highest epoch.
     pub(crate) fn drain(&mut self) -> Vec<ClaimEntry> {
         let old: Vec<ClaimEntry> = self.iter().map(|(a, c)| c.entry(*a)).collect();
         self.touched.extend(old.iter().map(|entry| entry.addr));

@@ -12,7 +12,8 @@ use std::time::Duration;
 const RESOLUTION_TIME: Duration = Duration::from_secs(3);
 /// How long after a member's last packet the kernel is assumed to know its MAC address.
 const PRESENCE_TIME: Duration = Duration::from_secs(5);
-/// One absent member may be contacted at a time for every this many frames per second of `--arp-rate-limit`.
+/// Packets to an unresponsive node trigger ARP requests. So one such node is contacted at a time per this many frames per second of
+/// `--arp-rate-limit`.
 const FRAMES_PER_MEMBER: u32 = 10;
 
 #[derive(Debug, Default)]

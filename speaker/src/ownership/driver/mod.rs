@@ -44,7 +44,7 @@ pub(crate) enum Received {
     Event(Event),
     /// An opaque payload from another member, for components outside the speaker.
     Payload(NodeName, Vec<u8>),
-    /// Another member's encoded link states (interface reports), for layer 2.
+    /// Another member's encoded interface reports, for layer 2.
     LinkStates(NodeName, Vec<u8>),
     /// A datagram that was dropped.
     Dropped,
@@ -110,7 +110,8 @@ impl Ownership {
         let mut update = Update {
             reassigned: self.machine.take_touched(),
             settled_changed: self.machine.is_settled() != settled,
-            // Wait for `tail`: by then, nodes that wrongly took this node's VIPs have stopped announcing.
+            // After a node was wrongly declared dead, announce all VIPs again. Wait for `timers.tail`, so that any node that took them has
+            // stopped.
             reannounce_at: refuted.then(|| clock.now + self.timers.tail),
             ..Update::default()
         };
@@ -228,7 +229,7 @@ impl Ownership {
         self.absent.renew(members, limit, crate::clock::now());
     }
 
-    /// Records that a packet has arrived from this member, so that it need not wait for its turn under the ARP limit.
+    /// Records a packet from this node, which exempts it from the limit on contacting unresponsive nodes under `--arp-rate-limit`.
     pub(crate) fn heard(&mut self, member: &NodeName) {
         if let Some(address) = self.members.address(member) {
             self.absent.heard(address, crate::clock::now());
@@ -251,7 +252,7 @@ impl Ownership {
         self.send(to, &Message::Opaque(payload), true);
     }
 
-    /// Sends this node's encoded link states (interface reports) to another member.
+    /// Sends this node's encoded interface reports to another member.
     pub(crate) fn send_link_states(&mut self, to: &NodeName, payload: Vec<u8>) {
         self.socket.send(to, &Message::LinkStates(payload), true);
     }

@@ -19,7 +19,7 @@ use crate::problem::{BindFailure, Cause, Problem};
 #[derive(Debug)]
 pub(super) struct MemberSocket {
     port: u16,
-    /// Only the newest member key, used while the UDP socket is not bound.
+    /// A key set with only the newest shared cluster key, used while the UDP socket is not bound.
     keys: Keys,
     address: Option<IpAddr>,
     transport: Option<Transport>,

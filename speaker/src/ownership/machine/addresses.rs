@@ -1,4 +1,5 @@
-//! The decisions about VIPs: merges the claims of others, issues this node's, and says which VIPs it answers for (rules 1, 2 and 5).
+//! The decisions about VIPs: merges the claims of others, issues this node's, and says which VIPs it answers for (rules 1, 2 and 5 in
+//! docs/design/protocol.md).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +20,7 @@ use crate::ownership::claim::rules::{self, Claim};
 use crate::ownership::member::table::Member;
 use crate::ownership::message::{ClaimEntry, NodeName};
 
-/// The limit on VIPs reviewed per tick, and separately on VIPs placed per tick.
+/// The maximum number of VIPs whose ownership is rechecked in one tick, and also of VIPs that get a new owner in one tick.
 pub(super) const MAX_ADDRESSES_PER_TICK: usize = 512;
 
 #[derive(Clone, Debug, Default)]
@@ -75,7 +76,8 @@ impl Addresses {
         seq: u64,
     ) {
         for claim in self.grants.acknowledged(by, seq) {
-            // Withdraw now: the new owner's own report of its claim is sent only once, and may be lost.
+            // The new owner has acknowledged the VIP, so stop announcing it now. The new owner's broadcast is sent only once, and may be
+            // lost.
             if view.holds(&claim) && view.members().get(by).is_some_and(Member::candidate) {
                 self.withdraw(view, out, claim.addr);
             }
@@ -213,7 +215,7 @@ impl Addresses {
         self.grant(view, out, claims);
     }
 
-    /// Sends new VIP claims to the chosen owners. All other nodes learn of the claims in a later batch of updates.
+    /// Sends new VIP ownership claims to the chosen owners. All other nodes learn of the claims in a later batch of updates.
     fn grant(&mut self, view: &View, out: &mut Outbox, claims: Vec<ClaimEntry>) {
         let mut by_node: BTreeMap<NodeName, Vec<ClaimEntry>> = BTreeMap::new();
         for claim in claims {
@@ -224,7 +226,7 @@ impl Addresses {
         }
     }
 
-    /// Rule 30: gives some of these VIPs, which have no flows, to members that started late.
+    /// Gives some of these VIPs, which have no flows, to members that started late. See rule 30 in docs/design/protocol.md.
     pub(super) fn spread(
         &mut self,
         view: &mut View,
@@ -259,7 +261,7 @@ impl Addresses {
     ) -> Option<ClaimEntry> {
         let slot = view.claims().get(&addr)?;
         let before = slot.claim.clone();
-        // If only LAN frames show that the owner is alive, this node may have missed its messages.
+        // A VIP move counts as planned only if the previous owner's messages arrive. Otherwise this node's view of the owner may be stale.
         let planned = before.as_ref().filter(|c| view.members().heard(&c.node));
         let claim = Claim {
             epoch: view.next_epoch(slot.highest),
@@ -270,7 +272,8 @@ impl Addresses {
         self.loans.moved(view, addr, before.as_ref(), &claim);
         view.claims_mut().set(addr, Some(claim.clone()));
         view.mark_changed();
-        // An owner that can still serve keeps answering until the successor itself reports the claim.
+        // If the VIP's old owner can still serve, leave the broadcast of the move to the new owner, so that the old owner answers until
+        // then.
         if !owned || mine {
             out.broadcast_claim(addr);
         }
@@ -286,7 +289,7 @@ impl Addresses {
         Some(claim.entry(addr))
     }
 
-    /// Rule 1: merges one VIP ownership claim received from `from`.
+    /// Merges one VIP ownership claim received from `from`. See rule 1 in docs/design/protocol.md.
     pub(super) fn merge(
         &mut self,
         view: &mut View,
@@ -340,7 +343,8 @@ impl Addresses {
         } else if *from == new.node {
             self.withdraw(view, out, addr);
         } else if old.is_some_and(|c| c.node == *view.me()) {
-            // The claim came from a node other than the VIP's new owner. In a planned move, the new owner may not answer yet.
+            // A third node reports that this node's VIP has moved. In a planned move, keep answering for a while: the new owner may not
+            // answer yet.
             let limited = self.own.limited(&addr);
             let moves = self.placer.contains(&addr) || balancer::is_balancing(view, from);
             if (limited || moves) && view.members().live(&new.node) {

@@ -1,4 +1,4 @@
-//! Rule 20: spreads the VIPs evenly, as long as any member asks for it (`ferrolb rebalance`).
+//! Spreads the VIPs evenly, as long as any member asks for it (`ferrolb rebalance`). See rule 20 in docs/design/protocol.md.
 //!
 //! Otherwise a VIP stays where it is, because each move breaks the connections to it. So after a node has returned, it has no VIPs. The
 //! leader moves one VIP after another (a planned move), from the nodes with the most to those with the fewest.

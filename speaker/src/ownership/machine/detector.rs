@@ -1,5 +1,5 @@
-//! The failure detector, after SWIM: a silent member is pinged, others are asked to ping it too, and then it is declared dead
-//! (rules 7, 9 and 16). The silence of each member is kept in the table of members.
+//! The failure detector, after SWIM: a silent member is pinged, others are asked to ping it too, and then it is declared dead (rules 7, 9
+//! and 16 in docs/design/protocol.md). The silence of each member is kept in the table of members.
 
 use std::time::Duration;
 
@@ -110,7 +110,7 @@ pub(super) fn due(view: &View) -> Option<Duration> {
     view.live_others().flat_map(|(_, m)| due(m)).flatten().min()
 }
 
-/// The failure detector's verdict on a member. `None` if this node does not watch the member.
+/// Decides whether to wait for a node, suspect it or declare it dead. `None` if this node does not monitor its heartbeats.
 fn judge(view: &View, m: &Member, mine: u8) -> Option<Verdict> {
     m.watch
         .judge(view.timers(), m.multiplier_with(mine), view.now())
@@ -127,7 +127,8 @@ fn hold_end(view: &View, m: &Member) -> Option<Duration> {
     })
 }
 
-/// Rule 7: pings the silent members that this node monitors, and declares them dead when their timeouts expire.
+/// Pings the silent members that this node monitors, and declares them dead when their timeouts expire. See rule 7 in
+/// docs/design/protocol.md.
 pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
     let (now, every) = (view.now(), view.timers().heartbeat);
     let mine = view.asks().multiplier;
@@ -186,9 +187,8 @@ fn suspect(view: &mut View, out: &mut Outbox, rng: &mut Rng, node: &NodeName) {
     out.send_to_each(helpers, Message::Suspect { member });
 }
 
-/// Chooses the VIP with which to probe a suspected member on the LAN. Each suspicion uses another VIP, because the member's kernel
-/// alone may answer for one. The member must be eligible for the VIP, and preferably this node too, since it may otherwise be on
-/// another network.
+/// Chooses the VIP with which to probe a suspected node on the LAN. Rotates through the node's VIPs, because its kernel may answer for one
+/// of them without an agent. Prefers a VIP that this node could announce too, since other VIPs may be on another LAN.
 fn choose_lan_target(view: &mut View, node: &NodeName) {
     let last = view.members().get(node).and_then(|m| m.watch.lan_target());
     let claimed = || view.claims().after(node, last).copied();
@@ -213,8 +213,8 @@ fn declare(view: &mut View, out: &mut Outbox, dead: &[NodeName]) {
     }
 }
 
-/// Rule 9: pings and monitors all members with a shortened timeout, because many may be down or this node may be cut off. Otherwise the
-/// failures would be found only a few at a time.
+/// Pings and monitors all members with a shortened timeout, because many may be down or this node may be cut off. Otherwise the failures
+/// would be found only a few at a time. See rule 9 in docs/design/protocol.md.
 fn watch_all(view: &mut View, out: &mut Outbox) {
     let from = view.now().saturating_sub(view.timers().verdict);
     let mut to = view.peers();
@@ -271,8 +271,8 @@ pub(super) fn kernel_answered(view: &mut View, node: &NodeName) -> bool {
     is_held
 }
 
-/// Rule 16: a member that is silent here still answers for its VIP on the LAN. So it is alive, and a packet filter or another key
-/// keeps its messages away. Its VIPs are not taken.
+/// A member that is silent here still answers for its VIP on the LAN. So it is alive, and a packet filter or another key keeps its messages
+/// away. Its VIPs are not taken. See rule 16 in docs/design/protocol.md.
 pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName) {
     // A node that receives no messages keeps probing all members on the LAN. The more there are, the less often it probes each.
     let lan_only = view
@@ -287,7 +287,7 @@ pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName)
     };
     m.watch.reset(from);
     if view.seen_on_lan(node) {
-        // A packet filter may be blocking all members, including the ones that other nodes monitor.
+        // The node answers on the LAN, but its messages are lost. A packet filter may be blocking every node, so monitor them all.
         watch_all(view, out);
     }
     membership::notify(view, out, node);

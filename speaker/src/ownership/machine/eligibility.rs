@@ -1,4 +1,5 @@
-//! Rule 24: the versioned lists of VIPs that each node may announce, both this node's own and the received ones.
+//! The versioned lists of VIPs that each node may announce, both this node's own and the received ones. See rule 24 in
+//! docs/design/protocol.md.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,11 +10,12 @@ use super::view::View;
 use crate::ownership::claim::rules;
 use crate::ownership::message::{ELIGIBLE_NODES, ELIGIBLE_PART, Eligible, EligibleChange, Status};
 
-/// How many absent members are sent the eligibility list again. The first by name are enough, because they choose VIP owners.
+/// How many unreachable nodes are resent the list of VIPs that this node may announce. The first few by name are enough, because they
+/// choose VIP owners.
 const MAX_ABSENT_RECEIVERS: usize = 3;
 
-/// Sends this node's eligibility to some absent members, which get no changes otherwise. After a one-way failure they still receive this
-/// node's messages, and would leave it a VIP that it has given up.
+/// Resends the list of VIPs that this node may announce to a few nodes that seem dead. After a one-way failure, those nodes still receive
+/// this node's messages, and must learn that it has given up a VIP.
 pub(super) fn repeat_to_absent(view: &View, out: &mut Outbox) {
     let is_given_up = |addr| !view.is_eligible(view.me(), addr);
     if view.is_minority() && view.claims().of(view.me()).any(is_given_up) {
@@ -87,7 +89,7 @@ pub(super) fn merge_change(view: &mut View, change: &EligibleChange) {
     }
 }
 
-/// Raises the version of this node's eligibility list above a newer `version` that a member kept from an earlier incarnation.
+/// Raises the version of this node's list of announceable VIPs above `version`, which another node remembers from before a restart.
 fn supersede(view: &mut View, out: &mut Outbox, version: u64) {
     let me = view.me().clone();
     let was_newer = view.change_list(&me, |list| {

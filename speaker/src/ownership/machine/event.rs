@@ -68,12 +68,12 @@ pub struct Tally {
 /// An input to the VIP ownership state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Time passes. Due at [`super::Machine::next_wakeup`], and only after the receive queue was emptied. All decisions are taken
-    /// here, so that none is taken while a message that refutes it is still queued.
+    /// A timer tick for the VIP ownership state machine. Due at [`super::Machine::next_wakeup`], and only after the receive queue was
+    /// emptied. All decisions are taken here, so that none is taken while a message that refutes it is still queued.
     Tick,
     /// A message from a known node (the transport has authenticated the sender).
     Received {
-        /// The sender.
+        /// The node that sent the message.
         from: NodeName,
         /// The received message.
         message: Message,
@@ -83,8 +83,8 @@ pub enum Event {
     Refused(NodeName),
     /// The kernel of this member's node answered a [`Action::KernelPing`].
     KernelAnswered(NodeName),
-    /// The VIPs that this node may announce: known, with an endpoint, programmed, with an interface. Send the first set only after the
-    /// first programming pass: until then other members use this node's previous set.
+    /// The VIPs that this node may announce. Send the first set only after the proxy's first sync: until then, other nodes use the set from
+    /// before this agent restarted.
     Eligible(BTreeSet<IpAddr>),
     /// An incremental change to the VIPs that this node may announce. Redundant entries are allowed.
     EligibleMoved(Moved),
@@ -92,7 +92,7 @@ pub enum Event {
     Addresses(Moved),
     /// The VIPs that the previous agent of this node has left on its interfaces. Send this event before the first tick.
     Inherited(BTreeSet<IpAddr>),
-    /// All nodes that exist, with or without this one.
+    /// The names of all nodes in the cluster. Including this node is optional.
     Known(BTreeSet<NodeName>),
     /// The changed node preference weights, by VIP. `None`: the VIP's advertisements prefer no node.
     Preferred(BTreeMap<IpAddr, Option<Weights>>),
@@ -100,34 +100,38 @@ pub enum Event {
     Drain(bool),
     /// Whether this node was asked to have the VIPs spread evenly. As long as any member asks for it, the leader moves them.
     Balance(bool),
-    /// A frame of another host arrived from the LAN. It matters only if [`super::Machine::listens`].
+    /// A frame from another LAN host arrived, which proves that this node can receive. Needed only while [`super::Machine::listens`] is
+    /// true.
     Overheard,
     /// This member answered on the LAN for a VIP that it announces ([`Action::AskOwner`]).
     OwnerAnswered(NodeName),
     /// Whether the interface for member traffic has its carrier. Initially true.
     Plugged(bool),
-    /// The answer to [`Action::Call`] if no LAN host is known to probe, so that silence proves nothing.
+    /// No LAN host is known for the ARP or NDP probe that [`Action::Call`] requested, so a missing reply does not prove a receive failure.
     Nobody,
-    /// The agent is about to stop and must say goodbye. No event follows.
+    /// The agent is about to stop and must notify the other nodes. No event follows.
     Stop,
-    /// The state machine manages a control-plane VIP. That VIP expires with its agent, and each move resets connections, so a stalled agent
-    /// does not keep the VIP (rule 15) and a failover is final (rule 2).
+    /// Makes failovers immediate and permanent, for a control-plane VIP. That VIP expires with its agent, so a stalled agent cannot keep
+    /// it. Each move resets connections, so the VIP does not return to a recovered owner.
     FinalFailovers,
-    /// Rule 11: an earlier agent on this node was a member.
+    /// The agent has run on this node before, so the other nodes already know the node and the startup wait can be shorter. See rule 11 in
+    /// docs/design/protocol.md.
     WasMember,
-    /// Rule 15: the endpoints of these VIPs changed. An owner whose agent is away cannot update its kernel, so its VIPs fail over soon.
+    /// The endpoints of these VIPs changed. An owner whose agent is away cannot update its kernel, so its VIPs fail over soon. See rule 15
+    /// in docs/design/protocol.md.
     EndpointsChanged(BTreeSet<IpAddr>),
-    /// Rule 15: this member's forwarding rules were flushed. If its agent is away, its VIPs fail over soon.
+    /// This member's forwarding rules were flushed. If its agent is away, its VIPs fail over soon. See rule 15 in docs/design/protocol.md.
     RulesFlushed(NodeName),
-    /// Rule 30: these VIPs have no flows. The next tick moves as many to late-starting members as an even spread needs.
+    /// These VIPs have no flows. The next tick moves as many to late-starting members as an even spread needs. See rule 30 in
+    /// docs/design/protocol.md.
     Idle(Vec<IpAddr>),
-    /// Rule 30: the members that started late now have their share of the VIPs.
+    /// The members that started late now have their share of the VIPs. See rule 30 in docs/design/protocol.md.
     SpreadComplete,
 }
 
 impl Event {
-    /// Whether the event only records a fact for the next tick. Such an event must not detect a pause: the caller may tick next
-    /// without emptying the receive queue.
+    /// Whether the event only records a fact for the next tick. Such an event skips the check for a process pause, because the caller may
+    /// tick next without first reading the messages queued during the pause.
     pub(super) fn is_passive(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,5 @@
-//! Rule 3: a grant notifies a node of the VIPs assigned to it. The grant is sent to that node first, and resent until acknowledged.
+//! A grant notifies a node of the VIPs assigned to it. The grant is sent to that node first, and resent until acknowledged. See rule 3 in
+//! docs/design/protocol.md.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use super::split::split;
 use super::view::View;
 use crate::ownership::message::{ClaimEntry, Message, NodeName, State};
 
-/// How often a VIP assignment is sent to the new owner. After that, a digest mismatch in heartbeats triggers the repair.
+/// The maximum number of times that a VIP assignment is sent to the new owner. After that, the state digests in heartbeats reveal the loss
+/// and trigger a full sync.
 const MAX_GRANT_TRIES: u8 = 25;
 
 /// The VIP assignments sent to new owners, by the `seq` of the message that must be acknowledged.

@@ -1,4 +1,4 @@
-//! Periodic messages: heartbeats to the members that monitor this node, and probes to absent nodes (rule 10).
+//! Periodic messages: heartbeats to the members that monitor this node, and probes to absent nodes (rule 10 in docs/design/protocol.md).
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const MAX_PROBES_SETTLED: usize = 16;
 /// The maximum number of absent nodes probed per heartbeat while this node is joining.
 const MAX_PROBES_UNSETTLED: usize = 256;
 
-/// A joining node probes all nodes within this many heartbeats: half the time after which it would proceed alone.
+/// A joining node probes all nodes within this many heartbeats, which is half its timeout for starting without them.
 const HEARTBEATS_TO_PROBE_ALL: usize = 10;
 
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ impl Heartbeats {
         out.send_to_each(former, Message::Unwatch);
     }
 
-    /// Sends the heartbeat and the probes, if due. `claims` is the digest of VIP claims. If this node may be unable to receive
+    /// Sends the heartbeat and the probes, if due. `claims` is the digest of VIP ownership claims. If this node may be unable to receive
     /// (`may_be_deaf`), its probes report dead members as `Unknown`.
     pub(super) fn tick(
         &mut self,

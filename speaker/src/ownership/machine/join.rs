@@ -1,4 +1,5 @@
-//! Rules 11 and 28: how a node that has just started, or was paused, learns each VIP's owner before it takes part.
+//! How a node that has just started, or was paused, learns each VIP's owner before it takes part. See rules 11 and 28 in
+//! docs/design/protocol.md.
 //!
 //! If all nodes were paused, no member has a current ownership table. Then each says in its heartbeats which claims it had before (their
 //! digest). If all known nodes had the same, no VIP has moved, and they continue at once. An old heartbeat proves nothing, because it may
@@ -24,11 +25,11 @@ const TABLE_REQUEST_FANOUT: usize = 3;
 pub(super) struct Join {
     /// `Some` while this node is joining and has not learnt the VIP owners.
     attempt: Option<Attempt>,
-    /// The VIP claims from before a protocol restart. They are restored only if no member sends its ownership table.
+    /// The VIP ownership claims from before this node began to rejoin the cluster. Restored only if no other node sends the current owners.
     old_claims: Vec<ClaimEntry>,
     /// The VIP claims of this node's previous agent. Kept even if a member sends its ownership table, but any live node's claim wins.
     inherited: Vec<ClaimEntry>,
-    /// An earlier agent of this node was a member, so the others need no time to learn of it.
+    /// The agent has run on this node before, so the other nodes need no time to learn of the node.
     was_member: bool,
 }
 
@@ -37,9 +38,9 @@ struct Attempt {
     since: Duration,
     after_pause: bool,
     next_request: Duration,
-    /// The digest of the VIP claims from before the process pause, if this node was synchronised then.
+    /// The digest of the VIP ownership claims from before the process pause, if this node was synchronised then.
     old_digest: Option<u64>,
-    /// The other rejoining nodes that had the same digest of VIP claims before the pause.
+    /// The other rejoining nodes that had the same digest of VIP ownership claims before the pause.
     agree: BTreeSet<NodeName>,
     /// The partly received ownership tables, by sender.
     transfers: BTreeMap<NodeName, Transfer>,
@@ -61,7 +62,7 @@ impl Attempt {
         }
     }
 
-    /// Whether all nodes were paused with the same VIP claims, so that no VIP has moved.
+    /// Whether all nodes were paused with the same VIP ownership claims, so that no VIP has moved.
     fn all_slept(&self, view: &View) -> bool {
         let agrees = |n: &NodeName| n == view.me() || self.agree.contains(n);
         self.old_digest.is_some() && view.members().iter().all(|(n, _)| agrees(n))
@@ -94,7 +95,7 @@ impl Join {
         self.inherited.extend(addresses.into_iter().map(claim));
     }
 
-    /// Starts rejoining the cluster. If this node was synchronised, its table of VIP claims is set aside in `old_claims`.
+    /// Starts rejoining the cluster. If this node was synchronised, its table of VIP ownership claims is set aside in `old_claims`.
     pub(super) fn restart(&mut self, view: &mut View) {
         let mut attempt = Attempt::new(view.now(), true);
         if self.attempt.is_none() {
@@ -120,21 +121,21 @@ impl Join {
         }
     }
 
-    /// Ends the join attempt. Returns the VIP claims to restore: from before a pause, and from the previous agent.
+    /// Ends the join attempt. Returns the VIP ownership claims to restore: from before a pause, and from the previous agent.
     pub(super) fn finish(&mut self) -> Vec<ClaimEntry> {
         self.attempt = None;
         self.old_claims.append(&mut self.inherited);
         std::mem::take(&mut self.old_claims)
     }
 
-    /// The claims digest for heartbeats. After a pause this is the digest of the old claims, which are not in force but can show that
-    /// no VIP moved.
+    /// The digest of VIP owners to send in heartbeats. After a process pause it covers the owners from before the pause, so that nodes can
+    /// detect that no VIP moved.
     pub(super) fn claims_digest(&self, view: &View) -> u64 {
         let old = self.attempt.as_ref().and_then(|a| a.old_digest);
         old.unwrap_or_else(|| view.claims().digest())
     }
 
-    /// Records whether a heartbeat's sender was also paused, and had the same VIP claims as this node.
+    /// Records whether a heartbeat's sender was also paused, and had the same VIP ownership claims as this node.
     pub(super) fn compare(&mut self, view: &View, from: &NodeName, h: &Heartbeat) {
         let Some(attempt) = &mut self.attempt else {
             return;
@@ -165,7 +166,7 @@ impl Join {
         } else if heard * 2 > members.known() {
             timers.settle_majority
         } else if self.was_member && !attempt.after_pause {
-            // Covers the second after which the kernel retries a lost ARP request.
+            // Wait for other nodes long enough that the kernel can retry a lost ARP request, which takes a second.
             timers.settle_majority + timers.suspect
         } else {
             timers.settle_alone

@@ -1,4 +1,5 @@
-//! Rule 30: after a power cut, the first nodes to start get all VIPs. Each gives its surplus to those that start later.
+//! After a power cut, the first nodes to start get all VIPs. Each gives its surplus to those that start later. See rule 30 in
+//! docs/design/protocol.md.
 //!
 //! The owner makes these moves, and not the leader, because only the owner can see that a VIP has no flows.
 
@@ -22,7 +23,8 @@ pub(super) struct Latecomers {
 }
 
 impl Latecomers {
-    /// Records the members that started late. A member that returns from a failure or a drain does not count (rule 2).
+    /// Records the members that started late. A member that returns from a failure or a drain does not count (rule 2 in
+    /// docs/design/protocol.md).
     pub(super) fn tick(&mut self, view: &View) {
         let members = view.members();
         if self.awaited.is_none() && view.claims().load(view.me()) > 0 {
@@ -66,7 +68,7 @@ impl Latecomers {
     ) -> impl Fn(&IpAddr) -> Option<&'a NodeName> {
         let (me, load) = (view.me(), |name: &NodeName| view.claims().load(name));
         let loads = Vec::from_iter(view.members().candidates().map(|(name, _)| load(name)));
-        // Several owners give VIPs away at the same time, so each keeps an even share.
+        // This node keeps at least the average number of VIPs, because other nodes give VIPs to the late-starting nodes at the same time.
         let share = loads.iter().sum::<usize>().div_ceil(loads.len().max(1));
         let lacks = |name| self.arrived.contains(name) && load(me) > share.max(load(name) + 1);
         let lacking = Vec::from_iter(view.members().candidates().filter(|(name, _)| lacks(*name)));

@@ -1,4 +1,5 @@
-//! Rule 29: rejects leaps, which are incarnations, epochs and versions that no honest member can have reached. Pure.
+//! Rejects leaps, which are incarnations, epochs and versions that no honest member can have reached. Pure. See rule 29 in
+//! docs/design/protocol.md.
 //!
 //! These counters only grow, and each new one must exceed the last. If a number close to the maximum were accepted, it could have no
 //! successor. A node declared dead with such a number would stay dead, and a VIP claimed with it could never move.
@@ -37,7 +38,7 @@ pub enum Leaper {
     Incarnation(NodeName),
     /// The epoch of a claim to this VIP.
     Epoch(IpAddr),
-    /// The version of the named node's eligibility list.
+    /// The version of the named node's list of announceable VIPs.
     Eligibility(NodeName),
 }
 
@@ -60,7 +61,7 @@ pub struct Leap {
     pub what: Leaper,
     /// The out-of-range counter value that the member sent.
     pub said: u64,
-    /// The largest value that would have been accepted.
+    /// The largest value of the protocol counter that would have been accepted.
     pub bound: u64,
 }
 

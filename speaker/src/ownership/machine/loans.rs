@@ -1,5 +1,5 @@
-//! Rule 2: a failover is a loan. The former owner still has the conntrack entries and affinities of the VIP's clients, so it gets the VIP
-//! back if it recovers before it is Down.
+//! A failover is a loan. The former owner still has the conntrack entries and affinities of the VIP's clients, so it gets the VIP back if
+//! it recovers before it is Down. See rule 2 in docs/design/protocol.md.
 //!
 //! Every node records every loan, so that a VIP also returns after a second failover. Only the current owner gives a VIP back, by an
 //! ordinary planned move that agents of every release understand.
@@ -17,15 +17,15 @@ use crate::ownership::message::NodeName;
 /// A VIP returns to its former owner after that node passes this many consecutive checks, one heartbeat apart. Meanwhile the node prepares
 /// to forward existing connections to the interim owner.
 const MIN_FIT_CHECKS: u8 = 4;
-/// A node that got VIPs back this often within `calm` is flapping, and its next failover is final.
+/// A node that got VIPs back this often within `Timers::calm` is flapping, and its next failover is final.
 const MAX_RETURNS: usize = 3;
 
 #[derive(Clone, Debug)]
 struct Loan {
     lender: NodeName,
     since: Duration,
-    /// How many consecutive checks found the former owner able to serve. `None`: it has not failed a check yet, because news of a VIP move
-    /// can arrive before news of its cause.
+    /// How many consecutive checks found the VIP's former owner able to serve again. `None`: no check has failed yet, because this node can
+    /// learn of a failover before it learns of the failure.
     fit_checks: Option<u8>,
 }
 
@@ -47,7 +47,7 @@ impl Loans {
         };
         if let Some(loan) = self.open.get(&vip) {
             if loan.lender == new.node {
-                // VIPs that return together count once.
+                // For flap detection, VIPs that return to a recovered node together count as one return.
                 if returns_within(&new.node, timers.tail) == 0 {
                     self.returns.retain(|(_, at)| now < *at + timers.calm);
                     self.returns.push((new.node.clone(), now));
@@ -87,7 +87,7 @@ impl Loans {
             };
             let rank = |node| preferences.rank_as_owner(view, node, vip);
             let is_drained = rank(&loan.lender).is_drained() && !rank(&owner.node).is_drained();
-            // A former owner that has rejoined in time may need a moment more to become eligible.
+            // The deadline for returning the VIP to its former owner. A node that has already rejoined gets extra time to become ready.
             let end = loan.since + timers.down() + timers.silence * u32::from(lender.live());
             // If the former owner died after a planned move, the move was no failover and is not reversed.
             let has_died_since = loan.fit_checks.is_none() && !lender.live() && !owner.provisional;
@@ -109,7 +109,7 @@ impl Loans {
                     owned: true,
                 });
             }
-            // A move away from a healthy owner was deliberate, such as a rebalance.
+            // Stop tracking a VIP whose former owner stayed healthy: the move was deliberate, such as a rebalance, and is not reversed.
             loan.fit_checks.is_some() || now < loan.since + timers.grace
         });
         due

@@ -1,5 +1,5 @@
-//! Rule 27: publishes the factor by which members extend their liveness timeouts for this node (Lifeguard's local health multiplier), and
-//! tracks their acknowledgements.
+//! Publishes the factor by which members extend their liveness timeouts for this node (Lifeguard's local health multiplier), and tracks
+//! their acknowledgements. See rule 27 in docs/design/protocol.md.
 //!
 //! A multiplier rises within an incarnation and falls only with a new one, so views of it merge in any order. After a pause that
 //! counted as a restart, this node does not know which members raised theirs meanwhile. Until it hears from a member again, it
@@ -89,8 +89,8 @@ impl LocalHealth {
         (!self.unconfirmed.is_empty()).then_some(self.next_request)
     }
 
-    /// Handles a message that was queued during a pause that forced a restart. Only its timeout multipliers are still valid. Without them,
-    /// two nodes that are paused in turn would never agree on theirs.
+    /// Handles a message that was queued during a long process pause. Only requests for longer liveness timeouts, and their ACKs, are used.
+    /// Without those, two nodes that are paused in turn would never agree on their timeouts.
     pub(super) fn receive_stale(
         &mut self,
         view: &mut View,

@@ -8,7 +8,7 @@ use super::outbox::Outbox;
 use super::view::View;
 use crate::ownership::message::{Asks, Heartbeat, MemberEntry, Message, NodeName, Status};
 
-/// Handles a message without an incarnation, which proves only that its sender is alive.
+/// Handles a message without an incarnation number (as in SWIM), which proves only that its sender is alive.
 pub(super) fn sign_of_life(view: &mut View, out: &mut Outbox, from: &NodeName) {
     if view.members().is_alive(from) {
         view.heard_from(from)
@@ -75,7 +75,8 @@ pub(super) fn observe(
     true
 }
 
-/// Records which members monitor a heartbeat's sender, and exchanges ownership tables if the digests keep differing (rule 23).
+/// Records which members monitor a heartbeat's sender, and exchanges ownership tables if the digests keep differing (rule 23 in
+/// docs/design/protocol.md).
 pub(super) fn heartbeat(view: &mut View, out: &mut Outbox, from: &NodeName, h: Heartbeat) {
     let (now, gap) = (view.now(), view.timers().transfer_gap);
     let same = h.members == view.members().digest() && h.claims == view.claims().digest();
@@ -118,8 +119,7 @@ pub(super) fn merge(view: &mut View, out: &mut Outbox, from: &NodeName, e: &Memb
     }
     let (was, now) = (m.status, view.now());
     if e.status == Status::Dead && m.live() && has_just_rejoined(view, from) {
-        // Direct knowledge overrides a rumour. The node concerned must itself refute a death notice from the other side of a
-        // partition.
+        // The sender has just returned from a partition, so distrust its report that a live node is dead. Let that node refute the report.
         out.send_status(view, &e.node, (Status::Dead, e.incarnation));
         return;
     }
@@ -154,7 +154,7 @@ fn has_just_rejoined(view: &View, node: &NodeName) -> bool {
     rejoined.is_some_and(|at| view.now().saturating_sub(at) < view.timers().rumour)
 }
 
-/// Marks a member as dead and forgets its eligibility list.
+/// Marks a member as dead and forgets its list of announceable VIPs.
 pub(super) fn declare_dead(view: &mut View, node: &NodeName, incarnation: u64) {
     view.change_member(node, |m| {
         m.incarnation = incarnation;
@@ -165,19 +165,19 @@ pub(super) fn declare_dead(view: &mut View, node: &NodeName, incarnation: u64) {
     view.change_list(node, |list| Some(list.clear().into_iter().collect()));
 }
 
-/// Rule 8: refutes a wrong status for this node by broadcasting an incarnation number above `incarnation`.
+/// Refutes a wrong status for this node by broadcasting an incarnation number above `incarnation`. See rule 8 in docs/design/protocol.md.
 pub(super) fn refute(view: &mut View, out: &mut Outbox, incarnation: u64) {
     view.change_me(|m| m.incarnation = incarnation.saturating_add(1));
     let until = view.now() + view.timers().suspect;
     for (_, m) in view.all_local_state_mut() {
-        // Nodes that took this one for dead did not speak to it, so their silence is not held against them.
+        // Nodes that considered this node dead sent it no heartbeats, so give them time before declaring them dead.
         m.watch.defer_death(until);
     }
     out.introduce_to_all(view);
     view.request_tick();
 }
 
-/// Updates and broadcasts this node's requests: timer multiplier, drain and rebalance.
+/// Updates and broadcasts this node's requests for longer liveness timeouts, a drain or a rebalance.
 pub(super) fn ask(view: &mut View, out: &mut Outbox, new: Asks) {
     let old = view.asks();
     if old == new {
@@ -186,14 +186,16 @@ pub(super) fn ask(view: &mut View, out: &mut Outbox, new: Asks) {
     view.change_me(|m| {
         m.asks = new;
         if old.and(new) != new {
-            // Requests only grow within an incarnation, so withdrawing one needs a new incarnation.
+            // Other nodes merge drain, rebalance and timeout requests by taking the maximum, so cancelling one needs a new incarnation
+            // number.
             m.incarnation = m.incarnation.saturating_add(1);
         }
     });
     out.broadcast_member(view, view.me());
 }
 
-/// Rule 15: notifies the alive members that this agent is stopping. Sent twice, in case one datagram is lost.
+/// Notifies the alive members that this agent is stopping. Sent twice, in case one datagram is lost. See rule 15 in
+/// docs/design/protocol.md.
 pub(super) fn say_goodbye(view: &View, out: &mut Outbox) {
     let message = Message::Goodbye {
         incarnation: view.incarnation(),
@@ -203,8 +205,8 @@ pub(super) fn say_goodbye(view: &View, out: &mut Outbox) {
     out.send_to_each(view.peers(), message);
 }
 
-/// Lets a stopping member keep its VIPs for `hold_ms`, even if it is already `Held`: "port unreachable" may be read before the goodbye that
-/// preceded it.
+/// Handles a node's shutdown notice: the node keeps its VIPs for `hold_ms`. Applies even if its agent is already known to be away, because
+/// an ICMP "port unreachable" may be read before the notice.
 pub(super) fn goodbye(view: &mut View, from: &NodeName, incarnation: u64, hold_ms: u32) {
     let known = view.members().get(from).map(|m| (m.incarnation, m.status));
     if known.is_some_and(|known| known <= (incarnation, Status::Held)) {
@@ -234,7 +236,7 @@ pub(super) fn begin_hold(view: &mut View, out: &mut Outbox, node: &NodeName, tim
     out.broadcast_member(view, node);
 }
 
-/// Keeps a member's VIPs for it while its kernel answers.
+/// Lets a node whose agent is away keep its VIPs for up to `hold_ms`, as long as its kernel answers pings.
 fn hold(view: &mut View, node: &NodeName, incarnation: u64, hold_ms: u32) {
     let now = view.now();
     let longest = view.timers().hold.max(view.timers().down());

@@ -14,7 +14,7 @@ use crate::ownership::message::{
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outbox {
     actions: Vec<Action>,
-    /// The last sequence number used.
+    /// The sequence number of the last `State` message built for other nodes.
     seq: u64,
     broadcasts: Broadcasts,
 }
@@ -25,9 +25,9 @@ struct Broadcasts {
     notices: BTreeMap<NodeName, MemberEntry>,
     /// VIPs whose claim must be sent to everyone.
     claims: BTreeSet<IpAddr>,
-    /// For each member, the VIPs for which it is missing a better claim.
+    /// For each node that sent an outdated ownership claim, the VIPs whose current owner must be sent to it.
     corrections: BTreeMap<NodeName, BTreeSet<IpAddr>>,
-    /// Nodes that must learn who this node is, what it claims and what it is eligible for.
+    /// The nodes that must be sent this node's status, the VIPs that it owns and the VIPs that it may announce.
     introductions: BTreeSet<NodeName>,
     /// The pending change to the list of VIPs that this node may announce.
     list_change: Option<EligibleChange>,
@@ -61,7 +61,8 @@ impl Outbox {
         self.send(to, Message::State(state));
     }
 
-    /// Sends this node's whole table of members and VIP claims (rules 11 and 23). `want` asks for the receiver's table in return.
+    /// Sends this node's whole table of members and VIP ownership claims (rules 11 and 23 in docs/design/protocol.md). `want` asks for the
+    /// receiver's table in return.
     pub(super) fn send_table(&mut self, view: &View, to: &NodeName, want: bool) {
         let members = view.members();
         let known = || {
@@ -117,7 +118,7 @@ impl Outbox {
         self.broadcasts.claims.insert(addr);
     }
 
-    /// Queues a broadcast of a change to this node's eligibility list. A large or second change sends the whole list instead.
+    /// Queues a broadcast of a change to this node's list of announceable VIPs. A large or second change sends the whole list instead.
     pub(super) fn broadcast_list_change(&mut self, change: EligibleChange) {
         let small = change.from > 0 && change.added.len() + change.removed.len() <= ELIGIBLE_PART;
         if small && self.broadcasts.list_change.is_none() && !self.broadcasts.whole_list {
@@ -202,7 +203,7 @@ impl Outbox {
         let mut others = Vec::new();
         for node in to {
             match view.members().get(&node) {
-                // Notify a node that is considered dead of its status first, because the status decides whose VIP claims win.
+                // Tell a node that it is considered dead in the same message, because liveness decides which node wins a contested VIP.
                 Some(m) if m.status == Status::Dead => {
                     let mut state = state.clone();
                     state.you = Some((m.status, m.incarnation));
@@ -220,7 +221,7 @@ fn claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<C
     addrs.into_iter().filter_map(entry).collect()
 }
 
-/// The claims to these VIPs, or none while this node is still joining.
+/// The ownership claims to these VIPs, or none while this node is still joining.
 fn settled_claims<'a>(view: &View, addrs: impl IntoIterator<Item = &'a IpAddr>) -> Vec<ClaimEntry> {
     if view.is_settled() {
         claims(view, addrs)

@@ -1,4 +1,4 @@
-//! Rule 12: a node whose loop was late must not answer for a VIP that another node took meanwhile.
+//! A node whose loop was late must not answer for a VIP that another node took meanwhile. See rule 12 in docs/design/protocol.md.
 //!
 //! The node has two sources of information:
 //!
@@ -22,7 +22,7 @@ pub(super) struct Pause {
     reading: bool,
     /// A process pause forced a protocol restart, so messages read before the next tick may be outdated.
     stale: bool,
-    /// Until this time, a notice of this node's death may still be in a queue of its own kernel.
+    /// Until this time after a process pause, a message that declares this node dead may still be queued in the local kernel.
     notice_until: Duration,
 }
 
@@ -56,7 +56,7 @@ impl Pause {
         self.stale
     }
 
-    /// Whether a notice of this node's death may concern the time while this process was paused.
+    /// Whether this process was paused so recently that a message declaring this node dead may be due to the pause.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         self.reading || now < self.notice_until
     }

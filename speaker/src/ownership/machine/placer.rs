@@ -1,4 +1,4 @@
-//! Rule 3: which VIPs need a new owner, when this node may place them, and on which node.
+//! Which VIPs need a new owner, when this node may place them, and on which node. See rule 3 in docs/design/protocol.md.
 //!
 //! The leader also moves a VIP to a better node while its owner announces it (rule 19). Only one member does this, with its own view of the
 //! preferences: two views would move VIPs back and forth.
@@ -77,8 +77,9 @@ impl Placer {
         }
     }
 
-    /// Rule 22: a node without a carrier must not give its VIPs to members that it cannot reach: if the switch has failed, each would
-    /// do so. Afterwards it waits until the others, too, may have their carriers back.
+    /// Suspends choosing VIP owners while this node has no carrier: after a switch failure, every node would give its VIPs to nodes that it
+    /// cannot reach. Resumes a grace period after the carrier returns, so that other nodes can recover too. See rule 22 in
+    /// docs/design/protocol.md.
     pub(super) fn carrier_changed(&mut self, view: &View, has_carrier: bool) {
         if !has_carrier {
             self.suspended_until = Duration::MAX;
@@ -193,8 +194,8 @@ impl Placer {
 fn outlook(view: &View) -> Outlook {
     let members = view.members();
     let rank = if view.is_partitioned() {
-        // VIP assignments by this node and by others may go unnoticed across the partition. Wait long enough to see the others' frames on
-        // the LAN.
+        // In a partition, both sides could assign the same VIP. So this node takes a late turn, and first sees the other side's
+        // announcements.
         let first = members.iter().find(|(_, m)| m.live());
         LAST_RANK - u32::from(first.is_some_and(|(n, _)| n == view.me()))
     } else {

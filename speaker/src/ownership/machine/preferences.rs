@@ -1,4 +1,4 @@
-//! Rules 18 and 19: which nodes are better for a VIP than others.
+//! Which nodes are better for a VIP than others. See rules 18 and 19 in docs/design/protocol.md.
 //!
 //! The node weights come from `ranking`. A VIP never goes unannounced because of them: the worst node announces it if no other node can.
 

@@ -93,7 +93,7 @@ impl Machine {
         }
         self.view.advance(clock);
         let late = self.check_pause();
-        // The tick that notices a process pause comes before the receive queue is emptied.
+        // A tick normally implies an empty receive queue, but not the tick that detects a process pause: messages arrived during the pause.
         if !late && matches!(event, Event::Tick) {
             self.pause.queue_is_read();
         }
@@ -113,7 +113,8 @@ impl Machine {
         self.out.drain_into(out);
     }
 
-    /// Rule 15: brings forward the failover from a member whose agent is away and whose kernel no longer forwards correctly.
+    /// Brings forward the failover from a member whose agent is away and whose kernel no longer forwards correctly. See rule 15 in
+    /// docs/design/protocol.md.
     fn shorten_hold(&mut self, node: &NodeName) {
         let until = self.view.now() + self.view.timers().declare;
         if let Some(m) = self
@@ -125,7 +126,7 @@ impl Machine {
         }
     }
 
-    /// When `Event::Tick` is due, measured from the origin of time. Not later than `now` if a decision is pending.
+    /// When the next `Event::Tick` is due, on the same clock as `Clock::now`. Due immediately if a decision is pending.
     pub fn next_wakeup(&self) -> Duration {
         let view = &self.view;
         if self.stopped {
@@ -269,7 +270,8 @@ impl Machine {
         view.claims_mut().forget_early(before);
         eligibility::repeat_to_absent(view, out);
         if !view.has_own_list() && now >= self.started + view.timers().hold {
-            // Other members keep this node's VIPs for it until it reports its eligibility. Limit that wait to `Timers::hold`.
+            // Other nodes leave this node's VIPs alone until it reports which VIPs it may announce. After `Timers::hold`, report an empty
+            // list so that the VIPs fail over.
             eligibility::replace_own(view, out, &BTreeSet::new());
         }
     }
@@ -277,7 +279,8 @@ impl Machine {
 
 /// This node's state transitions: pause, resume, restart and join.
 impl Machine {
-    /// Rule 12: detects a process pause, and resumes or restarts the protocol. Returns true if there was a pause.
+    /// Detects a process pause, and resumes or restarts the protocol. Returns true if there was a pause. See rule 12 in
+    /// docs/design/protocol.md.
     fn check_pause(&mut self) -> bool {
         let stall = self.pause.ran(self.view.now());
         if stall > self.view.timers().heartbeat * 2 {
@@ -327,7 +330,7 @@ impl Machine {
         Some(failed_until.map_or(at, |until| at.max(until)))
     }
 
-    /// Completes this node's join, restores its old VIP claims and notifies its peers.
+    /// Completes this node's join, restores its old VIP ownership claims and notifies its peers.
     fn settle(&mut self) {
         let (view, out) = (&mut self.view, &mut self.out);
         view.settle();
@@ -427,7 +430,7 @@ impl Machine {
             out.send(from, Message::Ack { seq: s.seq });
         }
         if s.full && s.settled && self.join.receive_part(from, s) {
-            // The member sent its ownership table, so this node's messages arrive. The table includes each member's timeout multiplier.
+            // The other node answered the request for its VIP ownership table, which proves that this node can send.
             self.send_check = SendCheck::default();
             for (_, m) in view.all_local_state_mut() {
                 m.contact.learned_multiplier();
@@ -439,8 +442,8 @@ impl Machine {
         }
     }
 
-    /// Handles this node's status in another member's view. Refutes the status (rule 8) if it reports the current incarnation as `Dead` or
-    /// `Held`, or names a later incarnation.
+    /// Handles this node's status in another member's view. Refutes the status (rule 8 in docs/design/protocol.md) if it reports the
+    /// current incarnation as `Dead` or `Held`, or names a later incarnation.
     fn receive_own_status(&mut self, from: &NodeName, status: Status, incarnation: u64) {
         let (now, silence) = (self.view.now(), self.view.timers().silence);
         if status == Status::Unknown
@@ -472,7 +475,8 @@ impl Machine {
         }
     }
 
-    /// Rule 14: restarts after a send failure. Members that seemed dead become unknown, because they had no message to answer.
+    /// Rejoins the cluster after finding that this node cannot send. Nodes that seemed dead become unknown, because this node's pings never
+    /// reached them. See rule 14 in docs/design/protocol.md.
     fn send_failed(&mut self) {
         if !self.view.is_settled() {
             return;
@@ -492,7 +496,7 @@ impl Machine {
     }
 }
 
-/// Rule 30: spreading VIPs to members that have started late.
+/// Spreading VIPs to members that have started late. See rule 30 in docs/design/protocol.md.
 impl Machine {
     /// The time since the last late-starting member became available. `None`: there is no such member.
     pub(crate) fn latecomers_available_for(&self) -> Option<Duration> {
@@ -509,7 +513,7 @@ impl Machine {
 
 /// Queries about members and VIP owners.
 impl Machine {
-    /// Whether to answer an ARP request (or a neighbour solicitation) for `addr` that arrives now (rule 12).
+    /// Whether to answer an ARP request (or a neighbour solicitation) for `addr` that arrives now (rule 12 in docs/design/protocol.md).
     pub fn may_answer(&self, addr: &IpAddr, now: Duration) -> bool {
         self.on_time(now) && self.announces(addr)
     }
@@ -531,13 +535,13 @@ impl Machine {
         !self.live_majority() && own.is_some_and(|c| c.provisional)
     }
 
-    /// The best known claim to a VIP.
+    /// The winning ownership claim to a VIP, among those that this node has seen.
     pub fn owner(&self, addr: &IpAddr) -> Option<&Claim> {
         self.view.claims().claim(addr)
     }
 
-    /// The best known claim to a VIP, if the claimant is known to answer. A claim remains after its claimant died or lost the right to
-    /// announce, until another node can take the address.
+    /// The winning ownership claim to a VIP, if the claiming node is known to announce it. A claim outlives its node's failure or loss of
+    /// eligibility until another node can take the VIP.
     pub fn announcer(&self, addr: &IpAddr) -> Option<&Claim> {
         self.owner(addr).filter(|c| {
             if c.node == *self.me() {
@@ -554,7 +558,7 @@ impl Machine {
         self.view.claims_mut().take_touched()
     }
 
-    /// All claims, by VIP.
+    /// The winning ownership claim for each VIP.
     pub fn owners(&self) -> impl Iterator<Item = (&IpAddr, &Claim)> {
         self.view.claims().iter()
     }
@@ -628,7 +632,8 @@ impl Machine {
         self.view.me()
     }
 
-    /// Whether this node has learnt the other nodes' VIP claims (rule 11). Until then it announces no VIP and chooses no owner.
+    /// Whether this node has learnt the other nodes' VIP ownership claims (rule 11 in docs/design/protocol.md). Until then it announces no
+    /// VIP and chooses no owner.
     pub fn is_settled(&self) -> bool {
         self.view.is_settled()
     }
@@ -653,12 +658,12 @@ impl Machine {
         self.view.asks().multiplier
     }
 
-    /// Whether this node has detected that it receives no network traffic (rule 13).
+    /// Whether this node has detected that it receives no network traffic (rule 13 in docs/design/protocol.md).
     pub fn cannot_receive(&self) -> bool {
         self.receive_check.has_failed()
     }
 
-    /// Whether this node has detected that its messages do not reach other members (rule 14).
+    /// Whether this node has detected that its messages do not reach other members (rule 14 in docs/design/protocol.md).
     pub fn cannot_send(&self) -> bool {
         self.send_check.failed_until(&self.view).is_some()
     }
@@ -673,8 +678,8 @@ impl Machine {
         self.leaps.iter()
     }
 
-    /// How many deaths, of this node or of another, have turned out to be false. Each time, another node may have announced this
-    /// node's VIPs without saying so, because a node that resets forgets whom it took for dead.
+    /// How often this node or another was wrongly declared dead. Each time, another node may have announced this node's VIPs unnoticed, so
+    /// an increase means that the VIPs must be announced again.
     pub(crate) fn refuted_deaths(&self) -> u64 {
         self.false_deaths + self.view.survivals()
     }

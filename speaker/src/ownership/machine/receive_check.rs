@@ -1,4 +1,4 @@
-//! Rule 13: a node that cannot receive declares no member dead and announces no VIP.
+//! A node that cannot receive declares no member dead and announces no VIP. See rule 13 in docs/design/protocol.md.
 //!
 //! Such a node's own packets may still arrive. So the others do not take it for dead, while it would take all of them for dead and claim
 //! their VIPs. It gives up its eligibility, and the others take its VIPs over as in a planned move.
@@ -36,7 +36,7 @@ pub(super) struct ReceiveCheck {
 
 #[derive(Clone, Debug)]
 struct ReceiveFailure {
-    /// When this node last told the others that it is eligible for nothing.
+    /// When this node last notified the other nodes that it cannot announce any VIP.
     last_notified: Duration,
     /// The VIPs that this node could announce without the receive failure, if known.
     eligible: Option<BTreeSet<IpAddr>>,
@@ -111,7 +111,7 @@ impl ReceiveCheck {
         None
     }
 
-    /// When the receive check must next run.
+    /// When to next check whether this node can still receive packets.
     pub(super) fn due(&self, view: &View) -> Option<Duration> {
         let timers = view.timers();
         let every = timers.heartbeat;
@@ -138,7 +138,7 @@ impl ReceiveCheck {
             return false;
         }
         if let Some(failure) = &mut self.failure {
-            // Repeat the empty eligibility list: other members may have missed it, and this node cannot receive their replies.
+            // Resend the notice that this node can announce no VIP: the notice may have been lost, and this node cannot receive replies.
             failure.last_notified = now;
             out.broadcast_list();
             // Keep probing: on a quiet LAN, no other packet would show that this node can receive again.

@@ -1,4 +1,4 @@
-//! Rule 14: a node that cannot send stops announcing, because the others have taken its VIPs.
+//! A node that cannot send stops announcing, because the others have taken its VIPs. See rule 14 in docs/design/protocol.md.
 //!
 //! The node detects the failure when death notices continue after it has refuted them. Their sender may be unable to receive, so the
 //! node pings other members, whose replies prove that it can send. The node rejoins when a member sends it a table or names it as a
@@ -19,7 +19,7 @@ pub(super) struct SendCheck {
     notices: Option<DeathNotices>,
 }
 
-/// Death notices about this node that arrive after it has refuted them.
+/// Tracks messages that still declare this node dead after it has reported being alive. They suggest that this node cannot send.
 #[derive(Clone, Copy, Debug, Default)]
 struct DeathNotices {
     last: Duration,
@@ -31,8 +31,8 @@ struct DeathNotices {
 }
 
 impl SendCheck {
-    /// Handles a death notice for an incarnation that this node has already ended. Returns true at the moment when this proves that
-    /// the node cannot send.
+    /// Handles a message that still declares this node dead after it has reported being alive. Returns true at the moment when such
+    /// messages prove that this node cannot send.
     pub(super) fn handle_death_notice(
         &mut self,
         view: &View,
@@ -57,7 +57,7 @@ impl SendCheck {
             let others = others().map(|(n, _)| n.clone()).collect();
             out.send_to_each(rng.sample(others, PING_FANOUT), Message::Ping);
         }
-        // A slow member answers late.
+        // Scale the ping timeout for the slowest node, so that a late reply is not mistaken for a send failure.
         let multiplier = others().map(|(_, m)| m.multiplier()).max().unwrap_or(1);
         let timeout = timers.send_failure * multiplier;
         notices.failed = notices

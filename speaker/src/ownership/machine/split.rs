@@ -91,7 +91,7 @@ impl Splitter {
     }
 }
 
-/// The eligibility lists of these nodes as message entries. Nodes with equal lists share entries.
+/// These nodes' lists of announceable VIPs as message entries. Nodes with equal lists share entries.
 pub(super) fn eligible_entries<'a>(
     members: &Members,
     nodes: impl IntoIterator<Item = &'a NodeName>,
@@ -124,7 +124,7 @@ pub(super) fn eligible_entries<'a>(
     entries
 }
 
-/// Splits nodes that share an eligibility list into chunks whose names fit a datagram together with one part of the list.
+/// Splits nodes that share a list of announceable VIPs into chunks whose names fit a datagram together with one part of the list.
 fn chunks<'a>(group: &[&'a NodeName]) -> Vec<Vec<&'a NodeName>> {
     let room = STATE_BUDGET - State::EMPTY - 800;
     let mut chunks: Vec<Vec<&NodeName>> = Vec::new();

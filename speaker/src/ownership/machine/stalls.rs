@@ -34,7 +34,8 @@ impl Stalls {
     pub(super) fn multiplier(&self, config: &Timers, now: Duration) -> u8 {
         let recent = |at: &Option<Duration>| at.is_some_and(|at| now < at + config.calm);
         let twice = |pair: &&[Option<Duration>; 2]| pair.iter().all(recent);
-        // A multiplier that covers a long stall also covers a shorter one, so the levels that were needed twice come first.
+        // Find the largest timeout multiplier that two recent stalls needed. A stall also counts for all smaller multipliers, so there are
+        // no gaps.
         let levels = self.latest.iter().take_while(twice).count();
         u8::try_from(levels).unwrap_or(MAX_MULTIPLIER).max(1)
     }

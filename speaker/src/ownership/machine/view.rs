@@ -15,7 +15,7 @@ use crate::ownership::message::{Asks, ClaimEntry, MemberEntry, NodeName, State, 
 use crate::ownership::portion::portion;
 use crate::ownership::timers::Timers;
 
-/// One node's current view of the members and their VIP claims.
+/// One node's current view of the members and their VIP ownership claims.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     timers: Timers,
@@ -30,7 +30,7 @@ pub(super) struct View {
     dirty: BTreeSet<IpAddr>,
     /// Members that became alive.
     revived: Vec<NodeName>,
-    /// How often a member came back from the dead without a restart.
+    /// How often a node that was declared dead turned out to be alive, without having restarted.
     survivals: u64,
     /// The set of alive members changed, so the receivers of this node's heartbeats must be chosen again.
     peers_changed: bool,
@@ -91,7 +91,7 @@ impl View {
         &self.timers
     }
 
-    /// Whether a silent owner keeps or regains its VIPs until it is Down.
+    /// Whether an unresponsive node keeps or regains its VIPs until its failure is confirmed (`Down`). If false, every failover is final.
     pub(super) fn waits_for_down(&self) -> bool {
         self.waits_for_down
     }
@@ -131,7 +131,7 @@ impl View {
         self.myself().is_some_and(|m| m.settled)
     }
 
-    /// This node's requests: timer multiplier, drain and rebalance.
+    /// This node's requests for longer liveness timeouts, a drain or a rebalance.
     pub(super) fn asks(&self) -> Asks {
         self.myself().map_or(Asks::default(), |m| m.asks)
     }
@@ -156,7 +156,7 @@ impl View {
         }
     }
 
-    /// A `State` of this node that carries nothing but a sign of life.
+    /// A `State` message without entries, which only shows that this node is alive.
     pub(super) fn empty_state(&self) -> State {
         State {
             incarnation: self.incarnation(),
@@ -246,7 +246,7 @@ impl View {
         self.members.all_local_state_mut()
     }
 
-    /// Changes a member and records the effect on VIP claims and heartbeat receivers.
+    /// Changes a member and records the effect on VIP ownership claims and heartbeat receivers.
     pub(super) fn change_member<R>(
         &mut self,
         node: &NodeName,
@@ -308,7 +308,7 @@ impl View {
         is_new
     }
 
-    /// Rule 26: replaces the set of known nodes.
+    /// Replaces the set of known nodes. See rule 26 in docs/design/protocol.md.
     pub(super) fn set_members(&mut self, all: &BTreeSet<NodeName>) {
         let names = self.members.iter().map(|(n, _)| n);
         let gone = names.filter(|n| **n != self.me && !all.contains(*n));
@@ -332,7 +332,8 @@ impl View {
         member.is_some_and(|m| m.eligible.version() == 0 || m.eligible.contains(addr))
     }
 
-    /// Rule 2: a claimant keeps a VIP while it is live and eligible.
+    /// Whether `node` may keep a VIP that it owns: the node must be live and eligible to announce the VIP. See rule 2 in
+    /// docs/design/protocol.md.
     pub(super) fn can_keep(&self, node: &NodeName, addr: &IpAddr) -> bool {
         self.members.live(node) && self.is_eligible(node, addr)
     }
@@ -362,7 +363,7 @@ impl View {
 
 /// Queries and updates of VIP ownership claims.
 impl View {
-    /// Mutable access to the VIP claims. The caller marks the VIPs that need a review.
+    /// Mutable access to the VIP ownership claims. The caller marks the VIPs that need a review.
     pub(super) fn claims_mut(&mut self) -> &mut Claims {
         &mut self.claims
     }
@@ -372,8 +373,8 @@ impl View {
         self.claims.claim(&entry.addr) == Some(&Claim::from(entry))
     }
 
-    /// Rule 6: the epoch of a new claim. The clock keeps epochs rising when all nodes lost their memory. On the smaller side of a
-    /// partition it is not used, because it would only make claims look newer than those of the majority.
+    /// The epoch (generation number) of a new VIP ownership claim. The wall clock keeps epochs rising after all nodes restart. A minority
+    /// partition ignores the clock, so that its claims do not look newer than the majority's. See rule 6 in docs/design/protocol.md.
     pub(super) fn next_epoch(&self, highest: u64) -> u64 {
         let wall = if self.hears_majority() {
             self.clock.wall

@@ -1,4 +1,5 @@
-//! Rule 4: a claim to an unowned VIP is provisional until more than half of the known nodes have agreed to it.
+//! A claim to an unowned VIP is provisional until more than half of the known nodes have agreed to it. See rule 4 in
+//! docs/design/protocol.md.
 //!
 //! The claimant announces the VIP at once and then requests votes. A confirmed claim wins over a provisional one, whatever their epochs. So
 //! when a partition heals, the VIPs stay where the majority has them, and where no side had a majority, they return to the owner from
@@ -19,15 +20,14 @@ use crate::ownership::message::{ClaimEntry, Message, NodeName, State};
 /// The longest delay between retransmissions of a vote request.
 const MAX_VOTE_BACKOFF: Duration = Duration::from_secs(5);
 
-/// This node's VIP claims that await confirmation by a majority.
+/// This node's VIP ownership claims that await confirmation by a majority.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Votes {
     /// The VIPs for which no vote has been requested yet.
     queued: BTreeSet<IpAddr>,
     /// The open vote requests, by message `seq`.
     open: BTreeMap<u64, VoteRequest>,
-    /// No new vote is requested before this time. After a network break, the first nodes to meet must give the former owners time to
-    /// return.
+    /// No majority vote on VIP ownership is requested before this time, so that former owners have time to return after a network outage.
     suspended_until: Duration,
 }
 
@@ -68,7 +68,7 @@ impl Votes {
         first.filter(|_| view.is_settled() && view.hears_majority())
     }
 
-    /// Requests votes on this node's provisional VIP claims, and confirms those that have a majority.
+    /// Requests votes on this node's provisional VIP ownership claims, and confirms those that have a majority.
     pub(super) fn tick(&mut self, view: &mut View, out: &mut Outbox) {
         if !view.hears_majority() {
             self.suspended_until = view.now() + view.timers().grace;
@@ -106,7 +106,7 @@ impl Votes {
         }
     }
 
-    /// Confirms the claims to which more than half of the known nodes have agreed, this one included.
+    /// Confirms the VIP ownership claims to which more than half of the known nodes have agreed, this one included.
     fn confirm(&mut self, view: &mut View, out: &mut Outbox) {
         let known = view.members().known();
         let won = |_: &u64, request: &mut VoteRequest| (request.agreed.len() + 1) * 2 > known;
@@ -150,8 +150,8 @@ impl Votes {
     }
 }
 
-/// Whether this node votes for these VIP claims: each must match its own best claim. A claim to a VIP unknown here is accepted, because
-/// nodes may have different Services.
+/// Whether this node votes for these VIP ownership claims: each must match its own best claim. A claim to a VIP unknown here is accepted,
+/// because nodes may have different Services.
 pub(super) fn agrees(view: &View, claims: &[ClaimEntry]) -> bool {
     let same = |c: &ClaimEntry| view.claims().get(&c.addr).is_none() || view.holds(c);
     view.is_settled() && claims.iter().all(same)

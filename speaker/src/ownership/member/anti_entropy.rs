@@ -1,4 +1,4 @@
-//! Rule 23: when this node sends its whole table of members and VIP claims to one member.
+//! When this node sends its whole table of members and VIP claims to one member. See rule 23 in docs/design/protocol.md.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use ferrolb_api::Backoff;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AntiEntropy {
-    /// The number of consecutive heartbeats whose digests differ from this node's.
+    /// How many consecutive heartbeats from the node had membership or VIP ownership digests that differ from this node's.
     mismatches: u8,
     /// How many full ownership tables were sent since the member's digests last matched this node's.
     transfers: u32,
@@ -35,7 +35,7 @@ impl AntiEntropy {
     pub(crate) fn grant_request(&mut self, now: Duration, gap: Duration) -> bool {
         let is_due = self.next_transfer <= now;
         if is_due {
-            // Wait only half the gap. Otherwise network jitter would cause every second request to be refused.
+            // Allow the next ownership table transfer after half of `gap`: requests come `gap` apart, and jitter makes some of them early.
             self.next_transfer = now + gap / 2;
         }
         is_due

@@ -1,4 +1,4 @@
-//! Rule 16: whether the messages between this node and one member arrive, in each direction.
+//! Whether the messages between this node and one member arrive, in each direction. See rule 16 in docs/design/protocol.md.
 
 use std::time::Duration;
 
@@ -81,8 +81,8 @@ impl Contact {
         (last >= recently).then_some(since)
     }
 
-    /// Whether the member's reports of missing this node's messages still apply. Brief reports expire quickly, because a returning member
-    /// sees this node on the LAN just before it receives its messages.
+    /// Whether the other node currently reports that this node's messages are lost. A short run of such reports expires quickly, because a
+    /// recovering node sees this node on the LAN just before the messages arrive again.
     pub(crate) fn misses_me(&self, timers: &Timers, now: Duration) -> bool {
         self.loss_reports.is_some_and(|(since, last)| {
             let lasted = last.saturating_sub(since) + timers.declare_unanswered;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use super::hash;
 use crate::ownership::message::{ELIGIBLE_PART, Eligible, EligibleChange};
 
-/// The maximum number of parts of an eligibility list. A larger number is refused as invalid.
+/// The maximum number of parts of a list of announceable VIPs. A larger number is refused as invalid.
 const MAX_PARTS: u16 = 512;
 
 /// The versioned list of VIPs that one node may announce. Version 0 means that nothing is known.
@@ -114,7 +114,7 @@ impl EligibleSet {
         (follows && self.version > 0).then(|| self.set(change))
     }
 
-    /// Applies a change. Returns the VIPs whose eligibility changed.
+    /// Adds and removes VIPs in a node's list of announceable VIPs. Returns the VIPs whose eligibility changed.
     pub(crate) fn set(&mut self, change: &EligibleChange) -> Vec<IpAddr> {
         let mut changed = Vec::new();
         for addr in &change.added {

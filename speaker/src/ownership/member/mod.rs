@@ -1,4 +1,5 @@
-//! Which nodes are alive: the known nodes, the status of each, and how silence is judged (rules 7, 8, 10 and 15 of the protocol).
+//! Which nodes are alive: the known nodes, the status of each, and how silence is judged (rules 7, 8, 10 and 15 in
+//! docs/design/protocol.md).
 //!
 //! There is no gossip and no SWIM library. The list of nodes is known (Node objects or a static list), a few neighbours watch each
 //! node, and everyone is notified of a death directly. `table` holds the members. For each of them, `watch` judges its silence,

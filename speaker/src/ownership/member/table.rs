@@ -15,8 +15,8 @@ use crate::ownership::message::{
     Asks, MAX_MULTIPLIER, MAX_WATCHERS, MemberEntry, NodeName, Status,
 };
 
-/// Whether two incarnation numbers belong to one process. A running agent adds one at a time, and a restart adds the milliseconds since the
-/// previous start.
+/// Whether two SWIM incarnation numbers are close enough to come from the same agent process. A running agent increments its number by one,
+/// while a restart jumps to the wall clock in milliseconds.
 pub(crate) fn is_same_agent(one: u64, other: u64) -> bool {
     const MAX_STEP_WITHOUT_RESTART: u64 = 100;
     one.abs_diff(other) <= MAX_STEP_WITHOUT_RESTART
@@ -29,7 +29,7 @@ pub(crate) struct Member {
     pub(crate) incarnation: u64,
     pub(crate) status: Status,
     pub(crate) settled: bool,
-    /// The member's requests: timer multiplier, drain and rebalance. They only grow within an incarnation.
+    /// The node's requests for longer liveness timeouts, a drain or a rebalance. Cancelling one needs a new incarnation number.
     pub(crate) asks: Asks,
     pub(crate) eligible: EligibleSet,
     /// While the member's agent is away (`Held`): when its VIPs fail over.
@@ -126,7 +126,7 @@ pub struct MemberView {
     pub status: Status,
     /// Whether the member has learnt which node owns each VIP.
     pub settled: bool,
-    /// The member's requests: timer multiplier, drain and rebalance.
+    /// The member's requests for longer liveness timeouts, a drain or a rebalance.
     pub asks: Asks,
     /// The member's incarnation number, which rises when it restarts or refutes a status.
     pub incarnation: u64,
@@ -142,7 +142,7 @@ pub struct MemberView {
     pub heard: Option<Duration>,
 }
 
-/// The precedence of a member's VIP claims, lowest first.
+/// The precedence of a member's VIP ownership claims, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
     /// The member is dead or was never seen.
@@ -234,8 +234,8 @@ impl Members {
         self.get(name).is_some_and(Member::is_reachable)
     }
 
-    /// The precedence of a member's claims. A node that has just come back does not know what it claimed, so another claimant is
-    /// better.
+    /// The precedence of a node's VIP ownership claims. A node that is still rejoining does not know which VIPs it owned, so it ranks
+    /// lower.
     pub(crate) fn standing(&self, name: &NodeName) -> Standing {
         match self.get(name) {
             Some(m) if m.live() && (m.settled || m.status == Status::Held) => Standing::Announcing,

@@ -1,4 +1,4 @@
-//! Rule 7: when the silence of one member becomes suspicion, and suspicion becomes death.
+//! When the silence of one member becomes suspicion, and suspicion becomes death. See rule 7 in docs/design/protocol.md.
 //!
 //! Rendezvous hashing in `table` decides who watches whom; the state machine sends the pings. One lost path must not kill a member: it is
 //! declared dead only if other nodes that pinged it agree.
@@ -12,11 +12,11 @@ use crate::ownership::timers::Timers;
 /// The failure detector's next action for a silent member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Do nothing until this time.
+    /// Take no action on the monitored node until this time.
     Wait(Duration),
     /// Ping the member, and ask other members to ping it too.
     Suspect,
-    /// Only the agent is late: its kernel still answers.
+    /// Let the silent node keep its VIPs: only its agent is late, and its kernel still answers pings.
     Hold,
     /// Declare the member dead.
     Declare,

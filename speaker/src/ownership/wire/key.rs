@@ -13,7 +13,7 @@ pub const MIN_KEY_BYTES: usize = 16;
 #[doc(hidden)]
 pub use crate::compat::SHORTEST;
 
-/// A larger file is not a key and is not read further.
+/// The maximum size of a key file. A larger file is rejected.
 const MAX_KEY_BYTES: u64 = 4096;
 
 /// Separates keys that are derived from one file for different uses.
@@ -93,7 +93,7 @@ impl Key {
     }
 
     /// Derives the key for the members of one control-plane VIP. Agents on the same machines may have the same key file and names, and the
-    /// two groups must not accept each other's hellos.
+    /// two groups must not accept each other's hello (LAN discovery) frames.
     #[doc(hidden)]
     pub fn for_address(&self, address: IpAddr) -> Self {
         Self::derive(&[&self.0[..], address.to_string().as_bytes()].concat())

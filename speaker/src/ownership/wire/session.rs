@@ -37,7 +37,7 @@ const MAX_REMEMBERED_BOOTS: usize = 16;
 /// An anti-replay challenge must refer to one of this many most recently sent datagrams.
 const CHALLENGE_WINDOW: u64 = 4096;
 
-/// The first octet of a notice that names the key its sender wants. No message begins with this octet.
+/// The first octet of a key rotation notice, which names the sender's new key. No other message begins with this octet.
 const KEY_NOTICE: u8 = 0xff;
 
 /// The result of decrypting and checking a datagram.
@@ -45,7 +45,7 @@ const KEY_NOTICE: u8 = 0xff;
 pub struct Opened {
     /// The datagram's sender and message, or the reason for rejecting it. `None` for an accepted challenge.
     pub message: Option<Result<(NodeName, Message), Rejected>>,
-    /// Datagrams to send back at once: a challenge, or the messages that waited for one.
+    /// Datagrams to send back at once: an anti-replay challenge, or the messages that waited for one.
     pub replies: Option<(NodeName, Vec<Vec<u8>>)>,
 }
 
@@ -86,11 +86,11 @@ struct Peer {
     /// The counter of this node's datagram to which the member's last anti-replay challenge referred.
     proved: u64,
     pending: VecDeque<Vec<u8>>,
-    /// The member's current boot ID, our token that it uses, and the replay window.
+    /// The anti-replay state for the node's datagrams: its random process ID, the token that this node issued to it, and the replay window.
     session: Option<(u64, u64, Window)>,
     /// An anti-replay token that we sent and the member has not used yet.
     offered: Option<u64>,
-    /// For each boot ID, the highest counter that triggered a challenge. The most recently used boot is last.
+    /// For each of the sender's process IDs, the highest datagram counter that triggered an anti-replay challenge. Most recently used last.
     challenged: VecDeque<(u64, u64)>,
 }
 
@@ -211,7 +211,7 @@ impl Sessions {
                     peer.pending.pop_front();
                 }
                 peer.pending.push_back(encoded);
-                // Only a datagram can cause a challenge, so this sends an empty message without a token.
+                // Send an empty datagram without an anti-replay token, which prompts the receiver to issue a token.
                 self.data(to, 0, &[])
             }
         }
@@ -277,7 +277,7 @@ impl Sessions {
         }
         let message = match decode(r.rest()) {
             Ok(message) => Ok((from, message)),
-            // The message kind is from a newer release. A sender that needs a reply either retries or knows this release.
+            // Silently ignore a message kind from a newer ferrolb release, so that mixed versions work together.
             Err(DecodeError::Kind) => return Opened::default(),
             Err(_) => Err(Rejected::Malformed),
         };
@@ -365,7 +365,7 @@ impl Sessions {
         self.keys.seal(key, &header, &self.me, to, plain)
     }
 
-    /// An unpredictable number. It is never 0, which stands for "no token".
+    /// Generates an unpredictable anti-replay token. Never 0, which stands for "no token".
     fn random_token(&mut self) -> u64 {
         use sha2::{Digest, Sha256};
         self.drawn += 1;
