@@ -33,7 +33,7 @@ pub enum ExternalIps {
     /// Serve every external IP that has no other owner, such as a node, pod or LAN host.
     #[default]
     On,
-    /// Like `On`, but only for external IPs in an address pool.
+    /// Serve only the external IPs that are in an address pool and have no other owner, such as a node, pod or LAN host.
     Pools,
     /// Serve no external IPs.
     Off,
@@ -80,7 +80,7 @@ pub struct Config {
     pub forwarding: Forwarding,
     /// Whether direct forwarding (DSR) can steer packets ahead of the datapath. Set by [`crate::run::Proxy`].
     pub can_steer: bool,
-    /// The channel on which direct forwarding reports the flows that this node still serves in the hash buckets of other nodes.
+    /// The channel that reports to peers the DSR flows which this node still serves although their clients now hash to other nodes.
     pub kept: watch::Sender<Option<KeptFlows>>,
     /// Firewall marks that belong to ferrolb. An IPVS fwmark server with another mark belongs to another program.
     pub marks: Range<u32>,

@@ -59,7 +59,7 @@ pub struct Meter {
     /// Traffic counters per Service.
     carried: ServiceTraffic,
     programming: Histogram,
-    /// When this meter was created, in Unix milliseconds.
+    /// When the proxy's metrics were created, in Unix milliseconds.
     began: i64,
 }
 

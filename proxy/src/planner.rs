@@ -97,7 +97,7 @@ impl Planner {
         self.state.take_tuning()
     }
 
-    /// Begins the first sync pass: all Services claim their ports, so that they can be planned in batches.
+    /// Begins the first sync: resolves IP and port conflicts among all Services up front, so that the Services can be planned in batches.
     pub(crate) fn start(&mut self) {
         self.state.take_dirty();
         self.plans.claim(&self.state);

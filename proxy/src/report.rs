@@ -76,7 +76,7 @@ impl Reporter {
         self.status.subscribe()
     }
 
-    /// Marks the next report as the one that ends the initial sync.
+    /// Makes the proxy's next published status show that the initial sync has ended.
     pub(crate) fn set_started(&mut self) {
         self.has_started = true;
     }

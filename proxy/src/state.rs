@@ -681,7 +681,8 @@ impl State {
         self.unknown_schedulers =
             self.unknown_schedulers + usize::from(is_unknown(&new)) - usize::from(is_unknown(&old));
         for place in self.ownership.set_service(old.as_deref(), new.as_deref()) {
-            // A Service takes precedence only over Services that list its IP in `spec.externalIPs`.
+            // When a Service gains or loses an IP, replan only the Services that list the IP in `spec.externalIPs`: no
+            // others yield to that Service.
             if let Place::Address(addr) = place {
                 let users = self.ownership.external(addr);
                 self.dirty.services.extend(users.cloned());
@@ -780,7 +781,7 @@ impl State {
         self.dirty.services.extend(self.services.keys().cloned());
     }
 
-    /// Drops the assumed Service CIDR if any of `places` overlaps it.
+    /// Drops the default Service CIDR, assumed when none is configured, if any IP or range in `places` overlaps it.
     fn check_assumption(&mut self, places: impl Iterator<Item = Place>) {
         if self
             .assumed

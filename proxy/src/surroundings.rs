@@ -89,7 +89,7 @@ impl Listeners {
     pub fn add(&mut self, addr: SocketAddr, protocol: Protocol, only_v6: bool) {
         let ip = addr.ip().to_canonical();
         if self.connects_from(addr.port()).is_some() {
-            // No Service gets an ephemeral port anyway, and clients open and close sockets all the time.
+            // Ignore sockets on ephemeral ports: they come and go all the time, and no Service may use such a port on a node IP anyway.
             return;
         }
         self.sockets.insert((protocol, addr.port(), ip));

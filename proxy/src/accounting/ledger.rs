@@ -25,10 +25,10 @@ const OVERDUE_SECONDS: u32 = 2;
 type Id = ([u8; 4], [u8; 2]);
 type Sums = BTreeMap<VirtualServerId, Traffic>;
 
-/// The outcome under which a connection has been counted.
+/// Whether and how a connection has been counted in the connection outcome statistics, for example as lost or completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// The endpoint's reply may still be in flight.
+    /// The connection counts as neither lost nor completed yet, because the endpoint's reply may still be in flight.
     Undecided,
     Lost,
     Completed,
@@ -36,7 +36,7 @@ enum Verdict {
     NotNew,
 }
 
-/// The ledger's entry for a connection that conntrack has listed.
+/// The traffic accounting state of one open connection that a conntrack dump has shown.
 #[derive(Debug, Clone, Copy)]
 struct Listed {
     verdict: Verdict,
@@ -57,7 +57,7 @@ pub(super) struct Ledger {
     datapath: Kind,
     added: Totals,
     open: HashMap<Id, Listed>,
-    /// When each undecided connection first appeared in a conntrack dump.
+    /// When each connection whose outcome (lost or completed) is still unknown first appeared in a conntrack dump.
     waiting: HashMap<Id, Instant>,
     /// The sequence number of the conntrack dump that is running, or comes next.
     listing: u8,
@@ -152,7 +152,8 @@ impl Ledger {
             Some(before) if before.listing == self.listing => return,
             Some(before) => {
                 add_entry(&mut self.known_now, entry, 0);
-                // A long-lived UDP flow counts again after a new reply, which proves the endpoint's health as well as a new flow does.
+                // Count a long-lived UDP flow as a success again after each new reply, which proves the endpoint's
+                // health as well as a new flow does.
                 let is_answered_again =
                     entry.protocol == Protocol::Udp && before.answers != answers;
                 Some(before.verdict).filter(|_| !is_answered_again)
@@ -235,7 +236,7 @@ impl Ledger {
     pub(super) fn add_to(&mut self, totals: &mut Totals) {
         self.open.shrink_to(self.open.len() * 2);
         let added = std::mem::take(&mut self.added);
-        // IPVS counts its traffic itself.
+        // Only the nftables datapath takes its traffic totals from conntrack. IPVS has its own counters.
         if self.datapath == Kind::Nftables {
             for (id, traffic) in added.traffic {
                 add(&mut totals.traffic, id, traffic);

@@ -36,7 +36,8 @@ impl Desired {
         self.lowered.adopt(held);
     }
 
-    /// Records the IPs and ports that all Services claim, so that the Services can then be updated in batches.
+    /// Records the IPs and ports that all Services request, so that port conflicts are resolved correctly when Services
+    /// are updated in batches.
     pub fn claim(&mut self, state: &State) {
         self.plans.claim(state);
     }
@@ -78,12 +79,12 @@ impl Desired {
         touched
     }
 
-    /// The plan of a Service.
+    /// Builds a Service's plan: the IPs, ports and endpoints that this node programs for the Service.
     pub fn plan(&self, state: &State, key: &ObjectKey) -> Option<Arc<ServicePlan>> {
         self.plans.plan(state, key)
     }
 
-    /// The kernel state that implements the plans.
+    /// The desired IPVS and nftables state for all Services.
     pub fn lowered(&self) -> &Lowered {
         &self.lowered
     }

@@ -39,17 +39,18 @@ pub struct Filtered {
     node_ports: u64,
     /// TCP connections whose reply was lost, since the last completed handshake.
     answers: u64,
-    /// The chains with a policy of DROP that requests pass, and how many connections had passed when the chains were first seen.
+    /// The DROP-policy firewall chains on the path of client requests, and the count of accepted connections when the
+    /// chains were first seen.
     request_filters: (Vec<StrictChain>, u64),
 }
 
 impl Filtered {
-    /// Creates a detector for the IPVS datapath, with no attempts counted.
+    /// Creates a firewall drop detector for the IPVS datapath, with no attempts counted.
     pub fn new(family: Family) -> Self {
         Self::of(Kind::Ipvs, family)
     }
 
-    /// Creates a detector for `datapath`, with no attempts counted.
+    /// Creates a firewall drop detector for `datapath`, with no attempts counted.
     pub fn of(datapath: Kind, family: Family) -> Self {
         Self {
             family,
@@ -63,7 +64,7 @@ impl Filtered {
         }
     }
 
-    /// The IP family that this detector covers.
+    /// The IP family that this firewall drop detector covers.
     pub fn family(&self) -> Family {
         self.family
     }

@@ -8,8 +8,8 @@ use crate::hand_back::Status;
 use crate::inspections::Inspections;
 use crate::internal::{HandBackWiring, run_hand_back};
 
-/// Runs connection hand-back until the speaker ends, without node liveness data. A failed node is treated like one whose nftables tables
-/// were flushed, and gets no more segments after five seconds.
+/// Runs hand-back (forwarding unknown TCP segments to a VIP's previous owners) until the speaker ends, without node liveness data. A failed
+/// node is treated like one whose nftables tables were flushed, and gets no more segments after five seconds.
 pub async fn run(
     me: &str,
     timer_scale: f64,

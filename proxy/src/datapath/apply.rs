@@ -27,7 +27,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// Adds the result of a later batch.
+    /// Merges in the errors and failed operations of a later batch of kernel operations.
     pub fn extend(&mut self, later: Self) {
         self.errors.extend(later.errors);
         self.lacking.extend(later.lacking);

@@ -31,20 +31,20 @@ pub(super) trait Backend: Send {
     /// Adopts the previous agent's choices, such as firewall marks, from the first read of the kernel.
     fn inherit(&mut self) {}
 
-    /// Implements [`Datapath::program`].
+    /// Programs the changed Services into the kernel, for [`Datapath::program`].
     fn sync_changes(
         &mut self,
         update: Update,
         planner: &Planner,
     ) -> impl Future<Output = Pass> + Send;
 
-    /// Implements [`Datapath::reconcile`].
+    /// Runs the full sync that ends startup or an audit, for [`Datapath::reconcile`].
     fn sync_all(&mut self, update: Update, planner: &Planner) -> impl Future<Output = Pass> + Send;
 
     /// Spot-checks a fixed number of programmed objects in the kernel. Returns the damage, if any.
     fn find_damage(&mut self) -> impl Future<Output = Result<Option<Damage>, Error>> + Send;
 
-    /// Names the damaged objects and the likely causes, for the status.
+    /// Names the kernel objects that were flushed or replaced, and the likely causes, for the status.
     fn describe(damage: Damage) -> (&'static str, &'static str);
 
     /// After a failed resync, marks the Services that are missing from the kernel as not programmed.
@@ -53,7 +53,7 @@ pub(super) trait Backend: Send {
     /// Passes the traffic counters last read from the kernel to the inspector, which exports them per Service.
     fn take_counters(&mut self, planner: &Planner) -> impl Future<Output = ()> + Send;
 
-    /// When [`Backend::sync_changes`] has work without a new plan.
+    /// When [`Backend::sync_changes`] must next run even if no Service changes, for example to end an endpoint's drain.
     fn deadline(&self) -> Option<Instant>;
 
     /// The Service IPs and Services that changed since the last call, and the backend's own problems.
@@ -66,7 +66,7 @@ impl<B: Backend> Datapath for B {
     fn set_node(&mut self, addresses: &[IpAddr]) {
         let (reconciler, _) = self.parts();
         reconciler.kernel().set_node(addresses);
-        // The routes to all Service IPs need a new source IP, and the cached kernel state does not store route sources.
+        // Reread the kernel to find the Service IP routes whose source is the old node IP. The cached state does not store route sources.
         reconciler.request(Resync::BeforeNextChange);
     }
 
@@ -148,7 +148,7 @@ impl<B: Backend> Datapath for B {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        // While a resync is pending, report no deadline: the audit does the work that is due.
+        // Report no deadline while the kernel's state must be reread: the audit that rereads it also runs all timed work.
         self.deadline().filter(|_| !self.needs_resync())
     }
 

@@ -100,7 +100,7 @@ pub(super) struct FlowCleaner {
     /// The TCP endpoints that this sync withdraws, each with the kind of connections to end.
     endings: Vec<(FrontKey, SocketAddr, Ending)>,
     stale: Arc<Mutex<StaleEntries>>,
-    /// The thread that searches conntrack. Without one, as with the in-memory kernel, `clean` searches by itself.
+    /// The thread that searches conntrack for stale entries. Without one, as with the in-memory kernel, `clean` searches by itself.
     worker: Option<Worker>,
     /// The thread that deletes the unanswered SYNs to failed nodes. Separate, so that a long search by `worker` causes no delay.
     syn_worker: Option<Worker>,
@@ -131,7 +131,7 @@ impl FlowCleaner {
         }
     }
 
-    /// Marks the UDP and SCTP virtual servers whose plans have changed, so that their flows are checked.
+    /// Marks the UDP and SCTP virtual servers whose plans have changed, so that their conntrack entries are checked for staleness.
     pub(super) fn planned(&mut self, services: &Planned) {
         let mut changed = Vec::new();
         for (key, plan) in services {
@@ -161,7 +161,7 @@ impl FlowCleaner {
         }
     }
 
-    /// Schedules a check of all flows, because some may have begun while the kernel had wrong rules.
+    /// Schedules a check of all UDP and SCTP conntrack entries, because some flows may have begun while the kernel had wrong rules.
     pub(super) fn check_all(&mut self) {
         self.due.extend(self.services.values().flatten().cloned());
     }

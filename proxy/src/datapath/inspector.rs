@@ -25,7 +25,7 @@ use crate::snapshot::{Loss, proxy_problem};
 pub(super) struct Inspector {
     /// Messages about the kernel settings that were corrected in or since the last audit, or about why correcting them failed.
     settings: Vec<String>,
-    /// The session affinity failures in the status, and whether each has occurred since the last audit.
+    /// The kinds of session affinity failure that the node's status reports, and whether each has recurred since the last periodic audit.
     affinity_failures: BTreeMap<AffinityFailure, bool>,
     kube_proxy: KubeProxyDetector,
     full_conntrack: Option<Problem>,
@@ -151,7 +151,7 @@ impl Inspector {
         held: &Observed,
         planner: &Planner,
     ) -> Result<(), KernelError> {
-        // Read the outcomes before the attempts, so that every connection with an outcome has been counted as an attempt.
+        // Read conntrack's connection outcomes before the nftables attempt counters, so that every outcome has been counted as an attempt.
         let outcomes = kernel.take_outcomes().await;
         let now = Instant::now().into_std();
         let attempts = kernel.attempts().await?;

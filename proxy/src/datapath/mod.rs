@@ -72,7 +72,8 @@ pub trait Datapath: Send {
     /// Reads the state that the previous agent left, so that only the difference is programmed and open connections survive.
     fn adopt(&mut self, planner: &Planner) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Programs new plans, and the work that is due by [`Datapath::next_deadline`]. The cost is proportional to these changes.
+    /// Programs changed Services, and runs the timed work that is due by [`Datapath::next_deadline`]. The cost is
+    /// proportional to these changes.
     fn program(&mut self, update: Update, planner: &Planner) -> impl Future<Output = Pass> + Send;
 
     /// Completes startup or an audit: programs new plans, retries refused operations, repairs the damage that the audit found, and removes
@@ -87,7 +88,7 @@ pub trait Datapath: Send {
     /// datapath is known to be flushed or [needs a resync](Datapath::needs_resync), one step does it all.
     fn audit(&mut self, planner: &Planner) -> impl Future<Output = Result<Audit, Error>> + Send;
 
-    /// Reads counters, settings and third-party rules, so that the next report is current.
+    /// Reads counters, settings and third-party rules, so that the node's next status report is current.
     fn inspect(&mut self, planner: &Planner) -> impl Future<Output = ()> + Send;
 
     /// Removes everything that this kind of datapath creates, and nothing else. Returns the errors of failed removals.
@@ -96,7 +97,7 @@ pub trait Datapath: Send {
     /// Whether the kernel's state is unknown, so that an audit must come before the next change.
     fn needs_resync(&self) -> bool;
 
-    /// When [`Datapath::program`] has work without a new plan, such as the end of an endpoint's drain.
+    /// When [`Datapath::program`] must next run even if no Service changes, for example to end an endpoint's drain.
     fn next_deadline(&self) -> Option<Instant>;
 
     /// Reads the node's network environment, excluding the datapath's own additions. May probe for hosts that use the IPs in `ask`.
@@ -131,7 +132,7 @@ pub trait Datapath: Send {
 pub struct Pass {
     /// How many operations were sent to the kernel.
     pub operations: usize,
-    /// Whether every operation succeeded. If not, an audit follows soon.
+    /// Whether every kernel operation of the sync succeeded. If not, an audit of the kernel's state soon retries the failed ones.
     pub is_complete: bool,
     /// True if kernel errors prevent this node from serving any Service.
     pub is_failing: bool,
@@ -141,12 +142,12 @@ pub struct Pass {
     pub virtual_servers: usize,
 }
 
-/// The progress of an audit.
+/// The progress of an audit: the periodic, stepwise comparison of the kernel's state with what was programmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audit {
-    /// The audit needs more steps.
+    /// The audit of the kernel's state needs more steps.
     Unfinished,
-    /// The audit is complete, and [`Datapath::reconcile`] must follow.
+    /// The audit of the kernel's state is complete, and [`Datapath::reconcile`] must follow.
     Finished,
 }
 
@@ -161,9 +162,9 @@ pub struct Report {
     pub services: Planned,
     /// The current problems, most severe first.
     pub problems: Vec<Problem>,
-    /// See [`crate::snapshot::Snapshot::firewall`].
+    /// Warnings about firewall chains that may drop clients, by IP family. See [`crate::snapshot::Snapshot::firewall`].
     pub firewall: Vec<(Family, String)>,
-    /// See [`crate::snapshot::Snapshot::losses`].
+    /// The Services that have recently lost new connections. See [`crate::snapshot::Snapshot::losses`].
     pub losses: Arc<BTreeMap<ObjectKey, Loss>>,
 }
 

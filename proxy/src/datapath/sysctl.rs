@@ -67,7 +67,8 @@ impl Sysctls {
 
     /// Sets the sysctls that differ from their desired values, and logs the optional ones that cannot be set.
     pub(crate) fn prepare(&self, conntrack: &Conntrack) -> Result<(), KernelError> {
-        // Tie an earlier version's `sysctls.json` to this boot. A write error matters only once a sysctl changes.
+        // Stamp the saved sysctl values from an earlier ferrolb version with the current boot ID. A write error is ignored, because it
+        // matters only once a sysctl changes.
         let _ = self.record.note([]);
         self.set_all(conntrack, |sysctl, error| {
             tracing::warn!(sysctl, %error, "cannot set an optional sysctl");
@@ -163,7 +164,8 @@ impl Sysctls {
                 Err(error) => unfulfilled(setting.name(), &error),
             }
         }
-        // Earlier versions left accept_ra at 1, and so may whoever configures an interface again.
+        // With IPv6 forwarding on, `accept_ra=1` ignores router advertisements. Raise it to 2 every time: earlier ferrolb versions left it
+        // at 1, and reconfiguring an interface may reset it.
         if forwarding::is_ours(&self.net, forwarding::IPV6, &changes)
             && let Err(error) = self.keep_router_advertisements(&changes)
         {
@@ -203,7 +205,7 @@ impl Sysctls {
         if is == was {
             return Ok(None);
         }
-        // Open the file first, so that an unwritable sysctl is not recorded.
+        // Open the sysctl first, so that an unwritable one is not saved as changed in the state file.
         let mut file = files::open(&path)?;
         let mut changed = vec![(name.to_owned(), Change::new(&was, &is))];
         if !changes.contains_key(name) {

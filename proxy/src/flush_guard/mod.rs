@@ -7,9 +7,11 @@ use rules::{MARKS, guard, intact, unmark_element};
 
 pub(crate) mod rules;
 
-/// After this many consecutive checks find the proxy's nftables tables intact, hand-back has repaired its tables too.
+/// After a ruleset flush, this many consecutive checks must find the proxy's nftables tables intact. By then, the separate connection
+/// hand-back task has repaired its tables too.
 const MIN_CLEAN_CHECKS: u32 = 2;
-/// After a ruleset flush, TCP segments unknown to conntrack are dropped for at most this many checks: they may be for a host socket.
+/// After a ruleset flush, TCP segments unknown to conntrack are dropped for at most this many periodic table checks. The limit exists
+/// because the segments may belong to a host socket.
 const MAX_CHECKS_WHILE_DROPPING: u32 = 12;
 
 /// Removes the table `ferrolb_intact`. The kernel removes the guard table when its netlink socket closes.

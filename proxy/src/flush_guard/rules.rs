@@ -34,7 +34,7 @@ pub(crate) fn guard() -> Table {
     let mark = [
         Is(L4Proto, TCP),
         Masked(TCP_FLAGS, SYN, 0),
-        // Conntrack runs only while a rule uses it.
+        // Matching `ct state` also keeps conntrack enabled after a ruleset flush: conntrack runs only while some rule uses it.
         NEW,
         Is(Priority, 0),
         DestinationIsLocal(true),

@@ -20,9 +20,9 @@ use crate::linux::nft::rule::{Key, Value};
 struct Address {
     owner: Owner,
     slots: Slots,
-    /// Whether the VIP is in the nftables set `ADDRESSES`, which enables hand-back for the VIP.
+    /// Whether the VIP is in the nftables set `ADDRESSES`, so that its unknown TCP segments are offered to its previous owners.
     is_listed: bool,
-    /// Whether the VIP is in the nftables set `BLOCKED`, because one of its hand-back targets returns no probes.
+    /// Whether the VIP is in the nftables set `BLOCKED`, because a node that may have its older connections returns no path probes.
     is_blocked: bool,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Desired {
     shared: BTreeSet<Item>,
     stale: BTreeSet<IpAddr>,
     are_neighbours_stale: bool,
-    /// The VIPs with a hand-back target (slot) that will expire.
+    /// The VIPs that will soon stop offering unknown TCP segments to one of their previous owners.
     expiring: BTreeSet<IpAddr>,
 }
 
@@ -60,7 +60,8 @@ fn address_items(ip: IpAddr, address: &Address) -> BTreeSet<Item> {
 }
 
 impl Desired {
-    /// Recovers the hand-back targets and neighbour nodes from the nftables table that the previous agent left.
+    /// Recovers the hand-back targets (nodes that may have a VIP's older connections) and neighbour nodes from the nftables table that the
+    /// previous agent left.
     pub(super) fn adopt(found: &Elements) -> (Self, Neighbours) {
         let (mut desired, mut neighbours) = (Self::default(), Neighbours::default());
         for (map, elements) in found {
@@ -97,7 +98,7 @@ impl Desired {
         self.are_neighbours_stale = true;
     }
 
-    /// Marks for recomputation the VIPs and LANs whose hand-back targets may have expired.
+    /// Marks for recomputation the VIPs and LANs whose hand-back targets (nodes that are offered unknown TCP segments) may have expired.
     pub(super) fn invalidate_expiring(&mut self) {
         self.stale.append(&mut self.expiring);
         self.are_neighbours_stale |= self.lans.values().any(Slots::any_expires);
@@ -121,7 +122,8 @@ impl Desired {
         ops
     }
 
-    /// Recomputes the stale VIPs' hand-back targets. The current owner is a target before the VIP moves, so a failover needs no update.
+    /// Recomputes which nodes are offered each changed VIP's unknown TCP segments. The VIP's current owner is included before the VIP
+    /// moves, so a failover needs no update.
     fn renew_addresses(
         &mut self,
         neighbours: &Neighbours,
@@ -143,8 +145,8 @@ impl Desired {
         for ip in std::mem::take(&mut self.stale) {
             let address = self.addresses.entry(ip).or_default();
             let before = address_items(ip, address);
-            // A VIP that only BGP announces has no owner. Other nodes do not list the VIP, so they would reset its TCP
-            // segments instead of returning them.
+            // Skip a VIP without a layer 2 owner, such as one that only BGP announces. Other nodes have no hand-back rules for that VIP, so
+            // they would reset the unknown TCP segments offered to them instead of returning them.
             if address.owner.is_none() && before.is_empty() {
                 self.addresses.remove(&ip);
                 continue;
@@ -184,8 +186,8 @@ impl Desired {
         }
     }
 
-    /// Recomputes and returns each LAN's set elements. A LAN's hand-back targets are the nodes that may have announced a VIP unnoticed,
-    /// until their connection reports have had time to arrive.
+    /// Recomputes and returns each LAN's nftables elements. Unknown TCP segments for any VIP are offered to the nodes that may have
+    /// announced a VIP unnoticed, until those nodes have had time to report their connections.
     fn renew_lans(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> BTreeSet<Item> {
         let (mut before, mut items) = (std::mem::take(&mut self.lans), BTreeSet::new());
         let usable = neighbours.usable();

@@ -23,7 +23,8 @@ pub type Counts = Result<BTreeMap<IpAddr, usize>, KernelError>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ended {
     Stay,
-    /// Deletes the conntrack entries. They would capture a later connection from the same port, whose SYN another node has taken.
+    /// Delete the conntrack entries of ended connections. Otherwise this node would capture the segments of a later connection from the
+    /// same client port, which another node serves.
     Delete,
 }
 
@@ -65,7 +66,7 @@ pub(super) fn start(
             }
         });
         listed.await?;
-        // A conntrack entry that is not deleted expires within two minutes.
+        // Ignore a failed deletion: the conntrack entry of an ended connection expires within two minutes anyway.
         let _ = flows.delete(&deletions).await;
         Ok(counts)
     };

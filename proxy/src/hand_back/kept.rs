@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use ferrolb_api::forwarding::Buckets;
 use ferrolb_api::hand_back::{Owner, Report, bucket};
 
-/// A former VIP is forgotten after this many consecutive counts without a connection. A conntrack dump may miss an entry, and a client may
-/// learn of a move late.
+/// A VIP that left this node is forgotten after this many consecutive conntrack scans find no connection to it. A conntrack dump may miss
+/// an entry, and a client may learn of a move late.
 const MAX_EMPTY_COUNTS: u8 = 5;
 const MIN_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_COUNT_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause after a connection count lasts at least this multiple of the count's duration.
+/// The pause after a conntrack scan lasts at least this multiple of the scan's duration.
 const MIN_PAUSE_FACTOR: u32 = 20;
 /// The delay between a VIP move and the first connection count, so that the LAN learns the new owner.
 const MOVE_DELAY: Duration = Duration::from_millis(200);
@@ -108,7 +108,8 @@ impl Kept {
 
     pub(super) fn end_count(&mut self, counts: &BTreeMap<IpAddr, usize>, now: Instant) {
         for (address, empty_counts) in &mut self.former {
-            // A VIP that stays without an owner is announced by BGP, or not at all.
+            // After the first conntrack scan, ignore connections to a VIP that never had a layer 2 owner: it is
+            // announced by BGP, or not at all.
             let matters = self.connections.is_none() || !self.unowned.contains(address);
             if matters && counts.contains_key(address) {
                 *empty_counts = 0;

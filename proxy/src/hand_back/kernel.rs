@@ -1,4 +1,4 @@
-//! Opens and removes the hand-back tables in the kernel of this machine.
+//! Opens and removes the nftables tables for hand-back, which forwards unknown TCP segments to a VIP's previous owners.
 
 use super::rules::{all_tables, ingress, table};
 use crate::linux::KernelError;

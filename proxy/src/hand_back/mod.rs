@@ -19,11 +19,11 @@ mod tests;
 
 pub use crate::compat::hand_back::run;
 
-/// The hand-back part of a node's status.
+/// A node's status for hand-back, which keeps connections alive after a VIP move by forwarding their segments to the previous owner.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Status {
-    /// Other nodes can hand connections back to this one.
+    /// Whether a VIP's new owner can forward the segments of this node's existing TCP connections back to this node.
     pub is_on: bool,
     /// How many connections still pass through this node. `None`: the node announces a VIP, or has not counted
     /// connections since its last VIP left.
@@ -32,7 +32,7 @@ pub struct Status {
     pub notes: Vec<String>,
 }
 
-/// The status of a node on which hand-back is off.
+/// The status of a node on which hand-back (forwarding existing connections to a VIP's previous owner) is off.
 impl Default for Status {
     fn default() -> Self {
         Self {

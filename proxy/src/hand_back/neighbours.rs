@@ -25,7 +25,7 @@ struct Entry {
     /// False if the neighbour has left the cluster, or was only found in the hand-back table of an earlier agent.
     is_member: bool,
     state: PeerState,
-    /// Both nodes were settled and Up since the last probe round, so this node has seen which VIPs the neighbour announces.
+    /// Whether this node and the neighbour have stayed in contact since the last probes, so that this node knows the neighbour's VIPs.
     is_in_sync: bool,
     /// The number of probe rounds since the first probe that has not come back.
     unanswered: u32,
@@ -59,7 +59,8 @@ impl Entry {
         !self.is_verified || !self.is_in_sync || !self.neighbour.is_alive
     }
 
-    /// The neighbour's properties that affect the hand-back table: whether the neighbour is usable, in touch, and blocked.
+    /// The neighbour's properties that affect the hand-back table: whether the neighbour is usable, in contact with
+    /// this node, and losing probes.
     fn summary(&self) -> [bool; 3] {
         [
             self.is_usable(),
@@ -69,7 +70,7 @@ impl Entry {
     }
 }
 
-/// The outcome of a round of hand-back path probes.
+/// The outcome of probing the neighbour nodes once, to test whether TCP segments can be forwarded to them and back.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     /// The members that have returned a probe since the previous round.
@@ -152,14 +153,15 @@ impl Neighbours {
             .is_some_and(|entry| entry.is_usable() && !entry.is_in_sync)
     }
 
-    /// Whether a packet filter seems to block hand-back to a node in `path`. False while one is Suspect: clients must wait for that node.
+    /// Whether a packet filter seems to block the TCP segments forwarded to a previous VIP owner in `path`. False unless all those nodes
+    /// are Up, because clients must wait for a Suspect node.
     pub(super) fn is_blocked(&self, path: impl Iterator<Item = IpAddr>) -> bool {
         let path = Vec::from_iter(path.filter_map(|address| self.0.get(&address)));
         path.iter().all(|entry| entry.state == PeerState::Up)
             && path.iter().any(|entry| entry.has_lost(BLOCKED_AFTER))
     }
 
-    /// Whether a probe round is needed even though no segment was handed back.
+    /// Whether any neighbour node needs a path probe even though no TCP segment is being forwarded to it.
     pub(super) fn any_needs_probe(&self) -> bool {
         self.0.values().any(Entry::needs_probe)
     }
@@ -177,7 +179,7 @@ impl Neighbours {
             let before = entry.summary();
             let count = returned.get(address).copied().unwrap_or(0);
             entry.has_ever_returned |= count > 0;
-            // The first probe counter value may be left from an earlier agent.
+            // Only a change of the counter proves that a probe returned, because its first value may be left from an earlier agent.
             if entry
                 .returned
                 .replace(count)

@@ -34,7 +34,7 @@ pub(crate) const MEMBERS: &str = "members";
 pub(crate) const BACK: &str = "back";
 pub(crate) const RETURNED: &str = "returned";
 pub(crate) const SEARCH: &str = "search";
-/// The name of the nftables set of VIPs with a hand-back target that returns no probes.
+/// The name of the nftables set of VIPs whose unknown TCP segments are offered to a node that returns no path probes.
 pub(crate) const BLOCKED: &str = "blocked";
 const SEEN: &str = "seen";
 const RECENT: &str = "recent";
@@ -43,14 +43,15 @@ const UNKNOWN: &str = "unknown";
 /// The elements of the set [`OWN`] expire after this many seconds, so that a hand-back table whose agent is gone stops
 /// acting on stale data.
 pub(crate) const OWN_TIMEOUT: u32 = 900;
-/// A handed-back TCP segment is stuck if the client retransmits it after this many seconds.
+/// A TCP segment that was forwarded to a VIP's previous owner counts as stuck if the client retransmits it after this many seconds.
 const RECENT_TIMEOUT: u32 = 3;
-/// A handed-back TCP segment is forgotten after this many seconds, so that keepalives, which commonly repeat after 15 s
-/// or more, do not count as stuck.
+/// A TCP segment that was forwarded to a VIP's previous owner is forgotten after this many seconds, so that keepalives, which commonly
+/// repeat after 15 s or more, do not count as stuck.
 const SEEN_TIMEOUT: u32 = 14;
 /// The TTL of a hand-back path probe. A node without the hand-back table returns no probe, because the probe is for that node's own IP.
 pub(crate) const PROBE_TTL: u8 = 3;
-/// The TTL of a segment that is offered to the first hand-back target. High enough to still reach a pod after the last target.
+/// The TTL of an unknown TCP segment when it is offered to the first of a VIP's previous owners. Each offer lowers the TTL, and this value
+/// leaves enough to reach a pod after the last one.
 const FIRST_TTL: u32 = 32;
 /// The hook priority: after conntrack (-200), and before the mangle (-150) and NAT chains.
 const PRIORITY: i32 = -190;
@@ -128,8 +129,8 @@ fn prerouting(h: &Headers, is_loose: bool) -> Chain {
         &[Masked(CtState, ct::NEW | ct::INVALID, 0), ACCEPT],
     )];
     if is_loose {
-        // With loose conntrack, a plain segment is invalid only if its connection is known here. If the segment were returned, the VIP's
-        // owner would pick the connection up, and its endpoint would reset the connection.
+        // With `nf_conntrack_tcp_loose`, a segment without SYN, FIN or RST is invalid only if this node tracks its connection, so keep it
+        // here. If it were sent back, the VIP's owner would pick the connection up, and another endpoint would reset it.
         let is_plain = Masked(TCP_FLAGS, SYN | FIN_OR_RST, 0);
         rules.push(rule(
             "known, but outside the window",
@@ -149,7 +150,8 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
     let is_for_another = InSet(&[InputInterface, DESTINATION_MAC], OWN, false);
     let to_sender = FromMap(next_hop, &[InputInterface, SOURCE_MAC], BACK);
     let (is_marked, is_odd) = (Below(h.ttl, FIRST_TTL), HasAny(h.ttl, 1));
-    // Direct forwarding returns a packet with TTL 1, and would mistake the packet for a new offer if hand-back sent it back.
+    // Exclude the lowest TTLs, which DSR uses as signals. A packet that DSR returned has TTL 1; sent back again, it would have TTL 0, which
+    // DSR reads as a new query for the flow.
     let is_not_steered = Above(h.ttl, LAST_HOP);
     let is_of_a_member = InSet(&[SOURCE_MAC], MEMBERS, true);
     let rules = vec![
@@ -172,7 +174,7 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
             "a probe of this node",
             &[h.is_probe, CountBy(h.address, RETURNED), DROP],
         ),
-        // A handed-back segment keeps its low TTL on its way to a pod, so the destination must be checked too.
+        // Ignore packets that are not for a VIP. The low TTL that marks a segment from a VIP's new owner stays on it after DNAT to a pod.
         rule(
             "for no announced address",
             &[InSet(h.address, ADDRESSES, false), ACCEPT],
@@ -218,11 +220,11 @@ fn search(h: &Headers, next_hop: Selector) -> Chain {
     regular(SEARCH, rules)
 }
 
-/// The rules that stop handing a TCP segment back. A firewall may drop probes and still pass connections, so the client must also keep
-/// retransmitting the segment.
+/// The rules that stop offering a TCP segment to a VIP's previous owners if probes to them are lost and the client keeps retransmitting.
+/// Lost probes alone are not enough, because a firewall may drop probes and still pass connections.
 fn give_up_if_stuck(h: &Headers) -> [Rule; 3] {
-    // `nft` cannot reload a set of plain integers, so the key is a hash, passed through `meta priority`. A second hash
-    // guards against collisions.
+    // `nft` cannot reload a set of plain integers, so a retransmitted TCP segment is recognised by a hash of its header, passed through
+    // `meta priority`. A second hash guards against collisions.
     const KEY: &[Selector] = &[Sport, Priority];
     let inputs: [&[Selector]; 2] = match h.family {
         Family::V4 => [&[TCP_HEADER, IPV4_LENGTH], &[IPV4_LENGTH, TCP_HEADER]],

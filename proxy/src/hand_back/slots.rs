@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::hand_back::{Neighbour, Report};
 
-/// How long a node stays a hand-back target after it no longer seems needed, because its report of open connections may be late.
+/// How long a node is still offered a VIP's unknown TCP segments after it no longer seems to need them, because its report of open
+/// connections may be late.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -19,7 +20,7 @@ struct Slot {
     expires: Option<Instant>,
 }
 
-/// The hand-back targets of one VIP or LAN, the oldest first.
+/// The nodes to which the unknown TCP segments of one VIP or LAN are offered, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Slots(Vec<Slot>);
 
@@ -33,7 +34,7 @@ impl Slots {
         });
     }
 
-    /// Each hand-back target, as the name of its nftables map and the node's IP.
+    /// Each node to which unknown TCP segments are offered, as the name of its nftables map and the node's IP.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'static str, IpAddr)> {
         self.0.iter().map(|slot| (slot.map, slot.neighbour))
     }
@@ -73,7 +74,8 @@ impl Slots {
                 let unwanted = self.0.iter().position(|slot| slot.expires.is_some());
                 self.0.remove(unwanted.unwrap_or(0));
             }
-            // Take the last free map, so that the VIP's latest owner, which has the most connections, is usually tried first.
+            // The rules try the nftables maps in order. Fill them from the end, so that the VIP's latest owner, which has the most
+            // connections, is usually tried first.
             let is_free = |map: &&&str| self.iter().all(|(taken, _)| taken != **map);
             if let Some(map) = maps.iter().rfind(is_free) {
                 self.insert(map, *neighbour);

@@ -208,7 +208,8 @@ impl<S: Socket> HandBackTable<S> {
                 .iter()
                 .filter(|lan| to.interfaces.contains(&lan.name))
             {
-                // A stateful filter passes only the UDP probe, and a stateless one may pass only the SYN-ACK probe.
+                // Probe with both protocols: a stateful firewall passes only the UDP probe, and a stateless one may
+                // pass only the SYN-ACK probe.
                 for protocol in [Protocol::Udp, Protocol::Tcp] {
                     // A probe that cannot be sent counts as lost.
                     let _ = socket.send(

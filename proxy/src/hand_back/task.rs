@@ -25,7 +25,7 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
 type Tables = [HandBackTable<NetlinkSocket>; 2];
 
-/// The channels between hand-back and the rest of the agent.
+/// The channels between the hand-back task, which keeps connections alive across VIP moves, and the rest of the agent.
 #[derive(Debug)]
 pub struct HandBackWiring {
     /// The channels to and from the speaker, for VIP owners, neighbours and reports.
@@ -80,7 +80,7 @@ async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result
                     return Ok(());
                 }
                 let before = std::mem::replace(&mut view, speaker.view.borrow_and_update().clone());
-                // An immediate probe finds an nftables flush sooner on a node whose agent has just left.
+                // Probe at once when a neighbour's agent stops, to learn sooner whether that node's nftables rules were flushed too.
                 if alive_neighbours(view.as_deref()) < alive_neighbours(before.as_deref()) {
                     next_round = Instant::now();
                 }
@@ -203,7 +203,8 @@ fn alive_neighbours(view: Option<&View>) -> usize {
     })
 }
 
-/// Records a connection count. If the count failed, returns a status note; the node keeps its previous report and retries later.
+/// Records a count of the connections to this node's former VIPs. If counting failed, returns a status note; the node keeps its previous
+/// report and retries later.
 fn end_count(
     kept: &mut Kept,
     ended: Result<flows::Counts, tokio::task::JoinError>,

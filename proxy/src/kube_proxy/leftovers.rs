@@ -163,7 +163,7 @@ impl KubeProxy {
     pub async fn remove(&mut self, found: &Leftovers) -> Vec<KernelError> {
         let removed = chains::remove(&mut self.channel, found).await;
         if let Err(error) = removed.and_then(|()| legacy::remove(found)) {
-            // The IP sets are still in use.
+            // Do not try to delete kube-proxy's IP sets: the rules that could not be removed still use them.
             return vec![error];
         }
         sets::remove(&mut self.channel, &found.sets).await

@@ -63,7 +63,8 @@ pub(crate) async fn read(
         [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)] => Some((addr, port, protocol)),
         _ => None,
     };
-    // Read the attempts before the passed packets, so that a connection that begins in between does not look lost.
+    // Read the counters before the firewall first and those after it second, so that a connection that begins in
+    // between does not look lost.
     for family in Family::ALL {
         for (key, reached) in nft.learned(set::attempts(family)).await? {
             if let Some(key) = server(key) {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::datapath::kernel::Attempts;
 use crate::plan::FrontKey;
 
-/// The last reading of each virtual server's connection counters, with its surplus of passed packets over attempts. Connections that begin
-/// between the dumps of the two nftables counter sets cause a surplus.
+/// The last reading of each virtual server's connection counters, with the surplus of the count after the firewall over the count before
+/// it. Connections that begin between the dumps of the two nftables counter sets cause a surplus.
 #[derive(Debug, Default)]
 pub(crate) struct Counters(Option<BTreeMap<FrontKey, (Attempts, u64)>>);
 
@@ -25,7 +25,8 @@ impl Counters {
                     .filter(|(before, _)| before.reached <= now.reached)
                     .unwrap_or_default(),
             };
-            // A set dump may miss a counter while others come and go. If the counter has expired instead, the next reading shows the loss.
+            // Report no loss if the counter after the firewall has vanished, because a set dump may miss an element while the set changes.
+            // If the counter has really expired, the next reading shows the loss.
             if now.passed == 0 && before.passed > 0 {
                 next.insert(server, (now, 0));
                 continue;

@@ -1,4 +1,4 @@
-//! Groups the paths that lose connections by Service, and describes them.
+//! Groups connection losses by Service, and describes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -59,7 +59,7 @@ pub(super) fn endpoints(
     all
 }
 
-/// Groups connection losses by Service, most severe first. Forgets the paths that are no longer in any plan.
+/// Groups connection losses by Service, most severe first. Forgets the losses of virtual servers and endpoints that are no longer in use.
 pub(super) fn findings(
     losses: &mut Losses,
     planner: &Planner,

@@ -76,7 +76,7 @@ impl Firewall<'_> {
         let rule = |hook| match (packets, self.datapath, hook) {
             (Packets::Replies, _, Forward) | (_, Kind::Ipvs, Output) => Some(To::Ranges(pods)),
             (Packets::Requests, Kind::Ipvs, Input) => Some(To::Ranges(services)),
-            // INPUT applies to host-network endpoints on this node.
+            // After DNAT, requests pass FORWARD, or INPUT if the endpoint is on this node's host network.
             (Packets::Requests, Kind::Nftables, Forward | Input) => Some(To::Translated),
             (Packets::NodePorts, _, Input) => Some(To::NodePorts),
             _ => None,
@@ -100,7 +100,8 @@ impl Firewall<'_> {
             None if (packets, self.datapath) == (Packets::Requests, Kind::Ipvs) => {
                 "Check which INPUT rules drop this traffic (`nft list ruleset`), and allow traffic to the Service IPs on kube-ipvs0".to_owned()
             }
-            // An explicit drop rule for node ports is intended, and one after DNAT may be a NetworkPolicy.
+            // Without a default-drop chain, blame no firewall: a rule that drops NodePorts is deliberate, and a drop
+            // after DNAT may be a NetworkPolicy.
             None => return None,
         };
         let family = self.family;
@@ -206,7 +207,7 @@ fn remedy(c: &StrictChain, to: To<'_>) -> String {
         _ => None,
     };
     let iptables = iptables.filter(|_| table == "filter" && chain.chars().all(char::is_uppercase));
-    // With IPVS, only replies pass FORWARD.
+    // With IPVS, only replies pass FORWARD, so the accept rule suggested for that chain does not match on the request's destination.
     let to = Some(to).filter(|to| *hook != HookPoint::Forward || matches!(to, To::Translated));
     let (first, last) = (NODE_PORTS.start, NODE_PORTS.end - 1);
     let list = |ranges: &[IpNet]| {

@@ -106,24 +106,25 @@ fn may_be_noise((server, leg, _): Path) -> bool {
     leg == Leg::Back || leg == Leg::Beyond && server.2 == Protocol::Udp
 }
 
-/// The connection attempts on a path since the path began to fail.
+/// The connection attempts on one segment of the path from client to endpoint, since that segment began to lose connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Streak {
     lost: u64,
     attempts: u64,
-    /// The number of connection attempts since the last reading with significant losses.
+    /// The number of connection attempts since the last counter reading with significant losses.
     attempts_since_loss: u64,
     last: Instant,
-    /// When a connection may last have taken this path.
+    /// When a connection may last have been attempted over the failing path to the endpoint.
     last_attempt: Instant,
     /// The average number of connections that each other endpoint has served since this endpoint last got one.
     bypassed: u64,
     /// The interval between counter readings that found lost connections. A long interval decays slowly, because
     /// clients may come in bursts.
     pause: Duration,
-    /// How long connections have been lost. On paths where losses may be noise, each success resets this duration.
+    /// How long connections have been lost. Where clients alone can cause losses (ignored datagrams, port scans), each
+    /// success resets this duration.
     lasted: Duration,
-    /// For [`Leg::Node`]: the endpoints to which this node did forward connections during the streak.
+    /// For drops on this node ([`Leg::Node`]): the endpoints to which other connections were still forwarded since the drops began.
     reached: BTreeSet<SocketAddr>,
 }
 
@@ -247,7 +248,7 @@ impl Losses {
         if attempts == 0 {
             return;
         }
-        // A partial connection loss that becomes total starts a new streak, however old the previous streak is.
+        // If a path that lost only some connections now loses all, restart its loss statistics, so that the outage counts as a new failure.
         let goes_on = |old: &Streak| {
             let usual_successes = attempts * (old.attempts - old.lost) / old.attempts;
             !is_total_loss(usual_successes, succeeded)
@@ -300,7 +301,7 @@ impl Losses {
 }
 
 impl Streak {
-    /// The severity of this streak of losses, assuming that enough connections were lost.
+    /// The severity of this run of connection losses, assuming that enough connections were lost.
     fn severity(&self, path: Path, answers: Option<&Answers>, now: Instant) -> Severity {
         let silence_limit = match (path.1, answers) {
             _ if !may_be_noise(path) => Duration::ZERO,

@@ -39,7 +39,7 @@ pub(crate) struct LossModel {
     /// The DROP chains that requests pass, and whether the latest clients have passed those chains.
     request_chains: BTreeMap<Family, (Vec<StrictChain>, bool)>,
     losses: Arc<BTreeMap<ObjectKey, Loss>>,
-    /// The problems that are reported for the alarms in `losses`.
+    /// The status problems for the Services whose connection losses are severe enough for an alarm.
     alarms: Vec<Problem>,
     /// The traffic that a firewall seems to drop, with the text of its problem.
     blocked: BTreeMap<Class, String>,
@@ -253,7 +253,7 @@ impl LossModel {
 
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let firewalls = self.blocked.iter().map(|((_, packets), text)| {
-            // A firewall may close node ports on purpose.
+            // Blocked NodePorts get a separate problem kind, because a firewall may close them on purpose.
             let kind = match packets {
                 Packets::NodePorts => kinds::FILTERED_NODE_PORTS,
                 Packets::Requests | Packets::Replies => PACKET_FILTER,

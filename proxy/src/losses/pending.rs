@@ -23,7 +23,7 @@ pub(super) struct Pending {
     begun: u64,
     /// The number of connections that began before outcomes were last evaluated, and whose outcome was still unknown then.
     earlier: u64,
-    /// How many of the `earlier` connections began before the last recovery. If they turn out to be lost, they start no new loss streak.
+    /// How many connections with an unknown outcome began before the virtual server last recovered. Losing them counts as no new failure.
     before_recovery: u64,
     held: Sample,
 }
@@ -55,7 +55,8 @@ impl Pending {
         self.begun + self.earlier > 0 && now < self.since + MAX_AGE
     }
 
-    /// Records that the last sample showed a recovery, so that older pending connections start no new loss streak.
+    /// Records that a virtual server has stopped losing connections, so that late reports of older lost connections
+    /// count as no new failure.
     pub(super) fn mark_recovered(&mut self) {
         self.before_recovery = self.earlier;
     }
@@ -81,7 +82,8 @@ impl Pending {
         }
         let mut sample = std::mem::take(&mut self.held);
         let (expected, mut known) = (self.earlier + self.begun, total(&sample));
-        // More outcomes than SYNs prove that some refusals were mid-stream pickups, but not which.
+        // More outcomes than SYNs mean that conntrack picked up another node's connections mid-stream, which endpoints then reset. Those
+        // look like real refusals, so ignore every endpoint with unanswered connections in this sample.
         if has_pickups && known > expected {
             known -= sample.values().map(|one| one.unanswered).sum::<u64>();
             sample.retain(|_, one| one.unanswered == 0);

@@ -46,7 +46,7 @@ impl Replies {
     }
 
     pub(crate) fn add(&mut self, entry: &Entry) {
-        // Conntrack cannot tell whether the answer to a datagram has arrived.
+        // Only a TCP handshake shows that a reply reached the client. Conntrack cannot tell that for a datagram.
         if entry.protocol != Protocol::Tcp {
             return;
         }

@@ -84,7 +84,7 @@ pub(super) fn balanced_port(
         return None;
     }
     match own_port(state, addr, port, protocol)? {
-        // An API server reserves only its own port, not the whole IP.
+        // Report a conflict with an API server as a busy port, because the API server reserves only its own port, not the whole IP.
         Cause::Owned(_) => Some(Cause::Listener),
         cause => Some(cause),
     }

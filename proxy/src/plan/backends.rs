@@ -23,7 +23,7 @@ pub(super) fn backends(
     let mut all: Vec<&Target<'_>> = lists.into_iter().flatten().collect();
     all.sort_unstable_by_key(|t| t.addr);
     all.dedup_by_key(|t| t.addr);
-    // The selection has endpoints on failed nodes only if no better endpoint is usable.
+    // Find the worst node liveness among the selected endpoints. Endpoints on failed nodes are selected only if no better one is usable.
     let used = selection.cluster.iter().map(|t| state.liveness(t.endpoint));
     let worst_used = used.max().unwrap_or(PeerState::Down);
     all.into_iter()

@@ -30,7 +30,7 @@ fn age(service: &Service) -> impl Ord + '_ {
 #[derive(Debug, Clone)]
 struct Claim {
     service: Arc<Service>,
-    /// The frontends that the Service claims, sorted, each with its address type.
+    /// The frontends (IP, port and protocol) that the Service requests, sorted, each with its address type.
     keys: LiteMap<FrontKey, Reach>,
 }
 
@@ -38,12 +38,13 @@ struct Claim {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Claims {
     services: BTreeMap<ObjectKey, Claim>,
-    /// The Services that claim each frontend. There is almost always only one.
+    /// The Services that request each frontend (IP, port and protocol). There is almost always only one.
     keys: BTreeMap<FrontKey, SmallSet<ObjectKey>>,
 }
 
 impl Claims {
-    /// The Service that wins a frontend, and the address type for which it uses the frontend.
+    /// The Service that gets a frontend (IP, port and protocol) among all that request it, and the address type for
+    /// which it uses the frontend.
     pub(super) fn holder(&self, key: &FrontKey) -> Option<(&ObjectKey, Reach)> {
         let all = self.keys.get(key)?.into_iter();
         let ranked = all.filter_map(|name| {
@@ -54,8 +55,8 @@ impl Claims {
         Some((name, reach))
     }
 
-    /// Replaces a Service's frontend claims. Adds to `affected` the other Services that win or lose a frontend as a result, or now lose it
-    /// to a different Service.
+    /// Replaces the frontends (IP, port and protocol) that a Service requests. Adds to `affected` the other Services that win or lose a
+    /// frontend as a result, or now lose it to a different Service.
     pub(super) fn set(
         &mut self,
         key: &ObjectKey,
@@ -69,7 +70,8 @@ impl Claims {
             keys.shrink_to_fit();
             Claim {
                 service: Arc::clone(service),
-                // `requests` returns no duplicates among the frontends that are not refused.
+                // The unchecked constructor is safe: the keys are sorted, and `requests` never accepts the same IP,
+                // port and protocol twice.
                 keys: LiteMap::from_sorted_store_unchecked(keys),
             }
         });
@@ -110,7 +112,7 @@ impl Claims {
         }
     }
 
-    /// The Service that wins `front`. `None` unless a Service other than `than` claims that frontend.
+    /// The Service that gets the IP, port and protocol `front`. `None` unless a Service other than `than` requests that frontend.
     fn contested(&self, front: &FrontKey, than: &ObjectKey) -> Option<ObjectKey> {
         let all = self.keys.get(front)?;
         if all.into_iter().all(|name| name == than) {

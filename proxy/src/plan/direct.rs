@@ -73,7 +73,8 @@ impl Direct {
         if !state.can_steer() {
             return;
         }
-        // Set on all nodes, so that connections from pods survive when their node stops being a DSR target.
+        // Let pods reach all endpoints on every node, DSR target or not, so that their connections survive when their
+        // node stops being a target.
         served.inside_reaches_all = true;
         if !state.is_unsteered(&service.key)
             && self

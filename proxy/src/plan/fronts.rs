@@ -20,7 +20,7 @@ pub(super) struct FrontRequest {
     pub(super) reach: Reach,
     /// The frontend's IP must be made local on this node.
     pub(super) bind: bool,
-    /// Why the frontend is refused, regardless of other Services' claims.
+    /// Why the frontend (IP, port and protocol) is refused even if no other Service requests it.
     pub(super) refused: Option<Cause>,
 }
 

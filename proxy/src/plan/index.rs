@@ -21,7 +21,7 @@ pub type Planned = BTreeMap<ObjectKey, Option<Arc<ServicePlan>>>;
 /// The Service plan and CIDR changes that one planning pass hands to a datapath.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Update {
-    /// The Services that were planned again.
+    /// The changed Services, each with its recomputed plan (frontends and endpoints).
     pub services: Planned,
     /// The pod and Service CIDRs for each of [`Family::ALL`], if the CIDRs or the configuration may have changed.
     pub ranges: Option<[FamilyRanges; 2]>,

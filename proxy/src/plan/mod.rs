@@ -90,7 +90,7 @@ pub struct ServicePlan {
     pub affinity: Option<u32>,
     /// The Service's load-balancing algorithm. `None` selects the configured default.
     pub scheduler: Option<Scheduler>,
-    /// The number of endpoints used from each set, if the Service has more endpoints than this node can program.
+    /// The number of endpoints used per Service port and IP family, if the Service has more endpoints than this node can program.
     pub limited_to: Option<usize>,
     /// The served frontends that use direct forwarding (DSR).
     pub direct: Vec<(FrontKey, Arc<direct::Direct>)>,

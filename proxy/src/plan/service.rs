@@ -222,7 +222,8 @@ impl Planner<'_, '_> {
         let masquerade = match reach {
             Reach::ClusterIp if self.state.proxy().masquerade_all => Masquerade::Everybody,
             Reach::ClusterIp => Masquerade::Outsiders,
-            // Pods of other nodes use their own node's proxy, except for an address that this node alone has.
+            // A remote pod's connection arrives untranslated only at this node's own IPs, as for a NodePort, so only there can it need
+            // SNAT. For any other Service IP, the pod's own node picks the endpoint.
             _ if reach.bypasses_local_policy(service) && !request.bind => Masquerade::NodeAndFar,
             _ if reach.bypasses_local_policy(service) => Masquerade::Node,
             _ => Masquerade::Everybody,

@@ -44,7 +44,7 @@ pub(crate) enum Resync {
 /// Why a resync replaced the cached kernel state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// The agent started, or a fault was already logged.
+    /// The kernel's state was reread because the agent started, or after a fault that is already logged.
     Expected,
     /// An audit found a change by another program.
     ForeignChange,
@@ -252,7 +252,8 @@ impl<K: Kernel> Reconciler<K> {
     }
 }
 
-/// For a feature with a single nftables table. Such a table exists only while it is needed, so its owner decides when to restore it.
+/// Methods for a feature with a single nftables table, such as DSR. The table exists only while needed, so the caller
+/// decides when to restore it.
 impl<S: Socket, R: From<Observed> + AsMut<Observed>> Reconciler<Nft<S>, R> {
     /// Applies operations that the cached state already contains, in one nftables transaction.
     pub(crate) async fn commit(&mut self, ops: &[Op]) -> Result<(), KernelError> {

@@ -4,10 +4,10 @@
 use ferrolb_api::ownership::{Ownership, Place};
 use ipnet::IpNet;
 
-/// The ServiceCIDR name under which the assumed range is stored. No real object has an empty name.
+/// The ServiceCIDR name under which the default Service CIDR is stored. No real object has an empty name.
 const NAME: &str = "";
 
-/// The assumed Service CIDR, or `None` if no assumption applies.
+/// The default Service CIDR that is assumed when none is configured. `None` if one is configured, or the range has another use.
 #[derive(Debug, Clone)]
 pub(super) struct AssumedRange(Option<IpNet>);
 
@@ -21,7 +21,7 @@ impl AssumedRange {
         self.0.is_some()
     }
 
-    /// Drops the assumed Service CIDR if any of `places` overlaps it. Returns the dropped range.
+    /// Drops the unconfigured default Service CIDR if any IP or range in `places` overlaps it. Returns the dropped range.
     pub(super) fn drop_if_overlapping(
         &mut self,
         mut places: impl Iterator<Item = Place>,

@@ -46,7 +46,7 @@ pub(super) struct Outside {
     member_ips: BTreeSet<IpAddr>,
     /// The externalIPs that members announce, as last reported by the speaker.
     announced: BTreeSet<IpAddr>,
-    /// The externalIPs that have been in `announced` since a Service first listed them.
+    /// The externalIPs that a cluster member has announced at any time since a Service first listed them.
     once_announced: BTreeSet<IpAddr>,
     /// Whether the node's network environment must be read again, for example for a new externalIP.
     stale: bool,
@@ -91,7 +91,7 @@ impl Outside {
         self.stale
     }
 
-    /// Stores the interfaces and sockets of a reading. Returns whether the interfaces changed, and whether the sockets changed.
+    /// Stores the node's current interfaces and sockets. Returns whether the interfaces changed, and whether the sockets changed.
     pub(super) fn update(&mut self, around: &Surroundings) -> (bool, bool) {
         let changed = (
             self.links != around.links || self.bridges != around.bridges,

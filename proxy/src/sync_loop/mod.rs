@@ -161,7 +161,7 @@ impl<D: Datapath> SyncLoop<D> {
                 () = sleep_until(self.schedule.audit_deadline()) => self.audit().await,
                 Ok(()) = nodes.changed() => {
                     let nodes = nodes.borrow_and_update().clone();
-                    // Membership updates come in bursts, and must not delay endpoint changes.
+                    // Apply the queued object changes too, so that a burst of node membership updates does not delay endpoint changes.
                     for batch in std::iter::from_fn(|| changes.try_recv().ok()).take(MAX_BATCHES_PER_PASS) {
                         self.take(batch);
                     }
@@ -185,7 +185,8 @@ impl<D: Datapath> SyncLoop<D> {
                 () = tokio::time::sleep(watchdog::MAX_IDLE_TIME) => {}
             }
         }
-        // The node keeps its VIPs, and nothing would repair a recent ruleset flush until the next agent starts.
+        // Check for a ruleset flush once more before exiting: the node keeps its VIPs, and nothing repairs the rules
+        // until the next agent starts.
         self.check().await;
         Ok(())
     }
@@ -251,7 +252,7 @@ impl<D: Datapath> SyncLoop<D> {
         self.planner.set_peers(peers);
         self.have_peers_changed = true;
         if self.planner.needs_several_passes() {
-            // A node failure may affect thousands of Services, of which few have clients on this node.
+            // A node failure may affect thousands of Services, so first reprogram the few that have recently had clients on this node.
             self.planner
                 .prioritize(&self.datapath.active_servers().await);
         }
@@ -263,7 +264,8 @@ impl<D: Datapath> SyncLoop<D> {
             tracing::info!(addresses = ?nodes.own, "this node's IPs changed");
             self.datapath.set_node(&nodes.own);
         } else {
-            // The kernel refuses routes whose source IP is missing, and that node IP may have come back.
+            // Retry failed operations now: the kernel refuses routes whose source IP is missing, and this update may
+            // mean that the IP is back.
             self.schedule.retry_now(Instant::now());
         }
         self.planner.set_nodes(nodes);
@@ -273,7 +275,7 @@ impl<D: Datapath> SyncLoop<D> {
     /// Runs a partial sync of the changed Services.
     async fn sync(&mut self) {
         let began = Instant::now();
-        // If this sync returns early, an audit programs the waiting Services.
+        // Clearing the backlog flag is safe even if this sync returns early, because an audit then programs the waiting Services.
         self.has_backlog = false;
         self.tune().await;
         if self.planner.state().uses_ipv6() != self.uses_ipv6 {

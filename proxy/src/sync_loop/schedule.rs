@@ -33,7 +33,7 @@ pub(super) struct Schedule {
     flushes: Backoff,
     audit_period: Duration,
     next_audit: Instant,
-    /// When the audit that is under way began.
+    /// When the running audit of the kernel's state began.
     audit_began: Option<Instant>,
     retries: Backoff,
     virtual_servers: usize,

@@ -48,7 +48,7 @@ pub fn owners(targets: &BTreeMap<SmolStr, u32>) -> Vec<&SmolStr> {
     owners.into_iter().flatten().collect()
 }
 
-/// The bit of a virtual server in [`ferrolb_api::forwarding::KeptFlows::servers`].
+/// The bit that represents a virtual server in [`ferrolb_api::forwarding::KeptFlows::servers`], a node's report of its remaining DSR flows.
 pub(super) fn server_bit((addr, port, protocol): FrontKey) -> u64 {
     1 << (lookup3(&bytes((addr, port).into()), protocol.number().into()) % u64::BITS)
 }

@@ -1,4 +1,4 @@
-//! Computes each virtual server's desired group of target nodes from the plans and the LANs. Pure.
+//! Computes each virtual server's desired group of DSR target nodes from the Service plans and the LANs. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -46,23 +46,23 @@ impl Service {
 #[derive(Debug, Default)]
 pub(super) struct Desired {
     me: String,
-    /// The default grace period of an endpoint.
+    /// How long connections to a removed endpoint may drain if its Pod specifies no grace period.
     drain: Duration,
     lans: Option<Arc<Lans>>,
     services: BTreeMap<ObjectKey, Service>,
     paths: Paths,
     are_paths_stale: bool,
     peers: Peers,
-    /// The members that report a client they cannot reply to, each with the client's IP family and this node's interface to the client.
+    /// The peer nodes whose DSR replies cannot reach some client, each with the client's IP family and this node's interface to the client.
     without_return_path: BTreeMap<SmolStr, (Family, u32)>,
     /// The DSR table that the previous agent left. Dropped once target nodes have first been chosen.
     adopted: Option<Adopted>,
     servers: BTreeMap<Server, Arc<Group>>,
-    /// The Services that fall back to NAT because their remaining targets would be overloaded.
+    /// The Services that fall back from DSR to NAT because their remaining target nodes would be overloaded.
     unsteered: BTreeSet<ObjectKey>,
     /// The number of virtual servers that use each group of target nodes.
     users: BTreeMap<Arc<Group>, usize>,
-    /// The Services that are not steered because `MAX_GROUPS` was reached.
+    /// The Services that get no DSR because the limit on distinct groups of target nodes (`MAX_GROUPS`) was reached.
     over_limit: BTreeSet<ObjectKey>,
     /// When each Service must be recomputed, for example because a draining node or a former bucket owner expires.
     deadlines: BTreeSet<(Instant, ObjectKey)>,
@@ -158,7 +158,8 @@ impl Desired {
         self.paths.take_returned()
     }
 
-    /// Updates the paths to peers from the counts of returned probes. Returns the probes to send, each addressed to a virtual server.
+    /// Updates the layer 2 reachability of peer nodes from the counts of returned probes. Returns the probes to send,
+    /// each addressed to a virtual server.
     pub(super) fn probe(
         &mut self,
         counts: &BTreeMap<Station, u64>,
@@ -223,7 +224,7 @@ impl Desired {
         let without_return_path = self.without_return_path.clone();
         let peers = self.peers.clone();
         if old.is_empty() && self.services.is_empty() {
-            // No probes are sent while no Service is steered, so the states of the paths to peers would go stale.
+            // Forget which peers are reachable: no probes are sent while no Service uses DSR, so the results would go stale.
             paths = Paths::default();
             self.are_paths_stale = true;
         } else if std::mem::take(&mut self.are_paths_stale) {

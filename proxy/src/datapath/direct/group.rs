@@ -1,4 +1,4 @@
-//! A group holds a virtual server's nodes as reached from one local interface. This module also builds its nftables elements. Pure.
+//! Defines a DSR node group (the nodes that serve a virtual server, as reached from one interface) and builds its nftables elements. Pure.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ pub(super) struct Other {
     pub(super) kept: Buckets,
     /// The node is unreachable. It gets only the TCP segments and ICMP errors that match no other node's flows.
     pub(super) has_failed: bool,
-    /// The node is not offered new connections from clients with affinity. It should serve none, but would while its agent is down.
+    /// Whether SYNs from clients with session affinity skip this peer. The peer should no longer serve those clients, but its outdated
+    /// rules would accept them while its agent is down.
     pub(super) gets_no_syn: bool,
 }
 
@@ -37,7 +38,7 @@ impl Other {
     }
 }
 
-/// The nodes and settings with which the rules steer a virtual server's packets. The empty group steers nothing.
+/// The nodes and settings with which the DSR rules steer a virtual server's packets. The empty group steers nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Group {
     /// The nodes that get new connections, with their weights. This node may be among them.
@@ -79,7 +80,8 @@ pub(super) fn elements(group: &Group, number: u32, me: &str) -> Vec<Item> {
         if group.visits_all || former.peek().is_none() {
             continue;
         }
-        // Search the bucket's owner first: it has a client port's latest connection. Each MAC address is searched only once.
+        // When searching nodes for a flow, try the hash bucket's current target first: if a client reused its port, that node has the newer
+        // connection. `asked` keeps a node from being searched twice.
         let mut asked = vec![group.mac];
         for (map, mac) in owner.map(|mac| (name::ASK, mac)).into_iter().chain(former) {
             if let Some(last) = asked.last().filter(|_| !asked.contains(&mac)) {

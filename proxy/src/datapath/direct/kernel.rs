@@ -16,7 +16,7 @@ use crate::linux::nft::Nft;
 use crate::meter::Meter;
 use probe::ProbeSocket;
 
-/// The steering table and the probe socket of one network namespace.
+/// The DSR nftables table, and the socket that probes peer nodes, in one network namespace.
 #[derive(Debug)]
 pub struct LinuxSteeringKernel {
     nft: Nft<NetlinkSocket>,

@@ -42,8 +42,8 @@ use group::Server;
 use kernel::probe::ProbeSocket;
 use table::SteeringTable;
 
-/// A datapath with direct forwarding in front of it. The datapath would masquerade packets that this node keeps without being a target, so
-/// the datapath is programmed before the node becomes a target, and after the node stops being one.
+/// An IPVS or nftables datapath with direct forwarding (DSR) in front of it. The datapath preserves the client source IP only while it is
+/// programmed as a DSR target, so it is updated before the DSR rules make this node a target, and after they stop doing so.
 #[derive(Debug)]
 pub struct Steered<D> {
     datapath: D,
@@ -65,7 +65,7 @@ fn now() -> Instant {
 }
 
 impl<D: Datapath> Steered<D> {
-    /// Wraps `datapath` without changing the kernel. Nothing is steered if `kernel` is `None`.
+    /// Wraps `datapath` without changing the kernel. DSR is off if `kernel` is `None`.
     pub fn new(datapath: D, kernel: Option<LinuxSteeringKernel>, config: &Config) -> Self {
         let (nft, probes) = kernel.map(LinuxSteeringKernel::into_parts).unzip();
         Self {
@@ -151,7 +151,8 @@ impl<D: Datapath> Steered<D> {
                 && self.table.as_ref().is_some_and(was_target)
     }
 
-    /// Steers the virtual servers that need not wait for the datapath and its conntrack cleanup, and returns the others.
+    /// Programs DSR for the virtual servers that need not wait for the datapath's sync and conntrack cleanup. Returns
+    /// the ones that must wait.
     async fn steer_early(&mut self) -> BTreeSet<Server> {
         if !self.has_started {
             return BTreeSet::new();
@@ -168,7 +169,7 @@ impl<D: Datapath> Steered<D> {
             .renew()
             .into_iter()
             .partition(|server| self.can_precede_datapath(server));
-        // After an error, `steer` reads the kernel and programs all virtual servers.
+        // A failure of this early DSR sync can be ignored: `steer` runs later, rereads the kernel and programs all virtual servers.
         if !early.is_empty() {
             self.sync(early).await;
         }
@@ -195,7 +196,7 @@ impl<D: Datapath> Steered<D> {
         pass
     }
 
-    /// Programs `servers` into the steering table. Returns whether the kernel accepted every change.
+    /// Programs `servers` into the DSR nftables table. Returns whether the kernel accepted every change.
     async fn sync(&mut self, servers: BTreeSet<Server>) -> bool {
         let Some(table) = &mut self.table else {
             return true;
@@ -287,7 +288,7 @@ impl<D: Datapath> Datapath for Steered<D> {
                 .as_ref()
                 .and_then(|table| table.next_deadline(&self.desired)),
         ];
-        // While a resync is pending, report no deadline: the audit does the work that is due.
+        // Report no deadline while the kernel's state must be reread: the audit that rereads it also runs all timed work.
         let own = own.into_iter().flatten().filter(|_| !self.needs_resync());
         own.chain(self.datapath.next_deadline()).min()
     }

@@ -9,16 +9,17 @@ use ferrolb_api::forwarding::{Exclusion, Lans};
 use ferrolb_api::internal::{PeerState, Peers};
 use smol_str::SmolStr;
 
-/// The normal probe interval. A loss shows only when the next probe is due, so detection takes up to two intervals plus the retries.
+/// The normal interval between path probes to a peer node. A lost probe shows only when the next probe is due, so detection takes up to two
+/// intervals plus the retries.
 const ROUTINE_INTERVAL: Duration = Duration::from_millis(600);
-/// The interval of probes after a lost one, and while a path is untried.
+/// The interval between path probes to a peer node after a lost probe, and until the peer has returned its first probe.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// After this many consecutive lost probes, a working path is lossy and an untried path has failed. Probes are counted rather than timed,
-/// so a stall on this node causes no failure.
+/// After this many consecutive lost probes, the layer 2 path to a peer becomes `Lossy`, or `Failed` if it has never worked. Probes are
+/// counted rather than timed, so a stall on this node causes no failure.
 const MAX_LOST_PROBES: u8 = 5;
-/// A path that loses all probes is marked Failed after this time, unless its peer is Suspect.
+/// A layer 2 path that loses all probes is marked Failed after this time, unless its peer is Suspect.
 pub(super) const MAX_LOSSY_TIME: Duration = Duration::from_secs(5);
-/// The maximum number of probes per step, so that a large cluster does not flood its LAN.
+/// The maximum number of path probes sent to peer nodes at once, so that a large cluster does not flood its LAN.
 const MAX_PROBES_PER_STEP: usize = 32;
 
 /// The index of an interface, and a MAC address on its LAN.
@@ -28,7 +29,8 @@ pub(super) type Station = (u32, [u8; 6]);
 pub(super) enum State {
     Untried,
     Works,
-    /// The path has just stopped returning probes. New flows avoid the peer only where no established session would move.
+    /// The peer has just stopped returning path probes. New DSR flows avoid the peer, except with session affinity or non-DNS UDP, where
+    /// established sessions would move too.
     Lossy {
         fails_at: Instant,
     },
@@ -45,11 +47,11 @@ pub(super) struct Path {
     is_current: bool,
     /// The number of probes sent since the last one returned.
     sent: u8,
-    /// The member was Up when the last probe was sent, so that probe may have returned before a failure.
+    /// Whether the peer was Up when the last probe was sent. If so, that probe's return may predate a failure, and proves no recovery.
     was_up: bool,
     /// How many more probes are sent at the short interval, because the member's agent has come or gone, or its MAC address has changed.
     fast_probes_left: u8,
-    /// The kernel's count of returned probes at the last step.
+    /// The nftables counter of the path probes that this peer has returned, as last read.
     count: u64,
     due: Instant,
 }
@@ -152,7 +154,7 @@ impl Paths {
         }
     }
 
-    /// The members that have returned a probe while they were not Up, since the last call.
+    /// The peer nodes that have returned a path probe while considered Suspect or Down, since the last call.
     pub(super) fn take_returned(&mut self) -> Vec<SmolStr> {
         std::mem::take(&mut self.returned)
     }

@@ -20,7 +20,7 @@ pub(super) fn problem(key: &ObjectKey, desired: &Desired, can_steer: bool) -> Op
         );
         (kinds::TOO_MANY_DIRECT_GROUPS, text)
     } else {
-        // A VIP outside all local subnets has a status for each LAN. Report missing targets only if no LAN has any.
+        // A VIP outside all local subnets has a DSR status for each LAN. Report missing target nodes only if no LAN has any.
         let lacks_targets = |one: &&DirectStatus| {
             let mut same = status
                 .iter()

@@ -30,10 +30,10 @@ const GROUP_SETS: [&str; 7] = [
     name::TIMEOUTS,
 ];
 
-/// The nftables maps whose keys begin with a node group's number and a hash bucket.
+/// The nftables maps whose keys begin with the ID of a group of DSR target nodes and a client hash bucket.
 const BUCKET_MAPS: [&str; 3] = [name::BUCKETS, name::ASK, name::ASK_FAILED];
 
-/// The steering table that the previous agent left in the kernel.
+/// The DSR nftables table that the previous agent left in the kernel.
 #[derive(Debug, Default)]
 pub(super) struct Adopted {
     record: Record,
@@ -259,7 +259,8 @@ impl Record {
         )
     }
 
-    /// Returns a node group's number and the operations that add its elements. The number is a hash, so it survives a restart.
+    /// Returns the ID of a group of DSR target nodes, and the operations that add its nftables elements. The ID is a
+    /// hash, so it survives a restart.
     pub(super) fn add_group(&mut self, group: &Arc<Group>, me: &str) -> (u32, Vec<Op>) {
         let mut number = BuildHasherDefault::<DefaultHasher>::new().hash_one(group) as u32;
         loop {
@@ -326,7 +327,7 @@ impl Record {
         self.replace(&old, new)
     }
 
-    /// The numbers of the node groups that no virtual server uses.
+    /// The IDs of the groups of DSR target nodes that no virtual server uses.
     pub(super) fn unused_groups(&self) -> Vec<u32> {
         let used = BTreeSet::from_iter(
             self.servers()

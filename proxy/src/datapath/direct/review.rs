@@ -1,4 +1,5 @@
-//! Derives from conntrack entries which flows this node keeps in other nodes' buckets, and which flow records must change. Pure.
+//! Derives from conntrack which DSR flows this node still serves although their clients now hash to other nodes, and which flow records
+//! (nftables set elements) must change. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,7 +22,7 @@ pub(super) const MIN_IDLE_SECONDS: u32 = TCP_UNCONFIRMED_TIMEOUT / 6;
 /// The maximum expected delay between the start of a conntrack dump and the arrival of any of its entries.
 const MAX_LISTING_SECONDS: u32 = 30;
 
-/// For each steered virtual server: this node's hash buckets, and whether the client source IP alone selects the bucket.
+/// For each DSR virtual server: the client hash buckets assigned to this node, and whether the client source IP alone selects the bucket.
 pub(super) type Owned = BTreeMap<FrontKey, (Buckets, bool)>;
 
 /// This node's hash buckets for each virtual server. For a virtual server on several LANs, the LAN with the most targets is used.
@@ -59,7 +60,8 @@ impl NewlyIdle {
         }
     }
 
-    /// Whether the connection recently became idle. An entry from before the timeout was lowered may be of any age.
+    /// Whether the connection recently became idle. If the entry's remaining time exceeds conntrack's timeout, the timeout was lowered
+    /// since the last packet, and the idle time is taken to be the maximum.
     fn contains(&self, entry: &Entry) -> bool {
         self.idle_seconds
             .contains(&self.timeout.checked_sub(entry.expires).unwrap_or(u32::MAX))
@@ -69,13 +71,13 @@ impl NewlyIdle {
 #[derive(Debug, Default)]
 pub(super) struct Review {
     kept: KeptFlows,
-    /// Ended connections. Their flow records are removed, or they would capture a later connection from the same port.
+    /// Ended connections. Their DSR flow records are removed, or this node would capture a later connection from the same port.
     ended: Connections,
-    /// Half-closed connections. They are recorded as open again, because a client may wait for an answer longer than a closing record
-    /// lasts.
+    /// Half-closed TCP connections. Their DSR flow records return to the nftables set of open connections, because a client may wait for a
+    /// reply for longer than the timeout of the set of closing connections.
     half_closed: Connections,
     idle: Connections,
-    /// The number of connections that need a flow record, by nftables set name.
+    /// The number of connections that need a DSR flow record, by nftables set name.
     counts: BTreeMap<&'static str, u32>,
 }
 
@@ -87,7 +89,8 @@ fn foreign_bucket(owned: &Owned, (front, client): Connection) -> Option<usize> {
 }
 
 impl Review {
-    /// Adds a conntrack entry to the review. `is_outside` returns whether a client's packets pass through the steering rules.
+    /// Processes one conntrack entry in a scan of this node's DSR flows. `is_outside` returns whether a client's
+    /// packets pass the DSR rules.
     pub(super) fn add(
         &mut self,
         entry: &Entry,
@@ -134,7 +137,7 @@ impl Review {
         self.kept
     }
 
-    /// The number of flow records that the fullest nftables set needs.
+    /// The number of DSR flow records that the fullest nftables set needs.
     pub(super) fn most_records(&self) -> u32 {
         self.counts.values().copied().max().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! The thread that syncs the flow records with conntrack, and reports to the members which flows this node keeps.
+//! The thread that syncs the DSR flow records (nftables set elements) with conntrack, and reports this node's remaining flows to its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,20 +31,20 @@ const SHORT_REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 const LONG_REVIEW_INTERVAL: Duration = Duration::from_secs(30);
 /// Each conntrack entry adds this to the interval between conntrack scans, up to `EXTENSION_INTERVAL` in all.
 const INTERVAL_PER_ENTRY: Duration = Duration::from_millis(2);
-/// How often the timeouts of idle connections' flow records are extended.
+/// How often the timeouts of idle connections' DSR flow records (nftables set elements) are extended.
 const EXTENSION_INTERVAL: Duration = Duration::from_secs(MIN_IDLE_SECONDS as u64);
-/// How many flow records per nftables set are read to find clients that never reach conntrack.
+/// How many DSR flow records per nftables set are sampled to find clients whose packets are dropped before they get a conntrack entry.
 const MAX_SAMPLED_RECORDS: usize = 256;
 /// The maximum number of flow records read from an nftables set whose content cannot be derived from conntrack.
 const MAX_LISTED_RECORDS: usize = 32_768;
 
-/// The state shared between the sync loop and the reviewer thread.
+/// The state shared between the sync loop and the thread that syncs the DSR flow records with conntrack.
 #[derive(Debug, Default)]
 struct Shared {
     servers: BTreeMap<Server, Arc<Group>>,
     lans: Arc<Lans>,
     has_moved: bool,
-    /// The virtual servers whose open connections need flow records. They move to `adopting` while the thread creates the records.
+    /// The virtual servers whose open connections must still be copied from conntrack into the DSR flow record sets.
     to_adopt: BTreeSet<FrontKey>,
     adopting: BTreeSet<FrontKey>,
     to_forget: BTreeSet<FrontKey>,
@@ -53,7 +53,7 @@ struct Shared {
     most_records: u32,
 }
 
-/// A handle to the thread that syncs the flow records with conntrack.
+/// A handle to the thread that syncs the DSR flow records (nftables set elements) with conntrack.
 #[derive(Debug)]
 pub(super) struct Reviewer {
     shared: Arc<Mutex<Shared>>,
@@ -83,7 +83,8 @@ impl Reviewer {
         Ok(Self { shared, worker })
     }
 
-    /// Passes the target nodes of the `touched` virtual servers to the reviewer thread, and wakes the thread if hash buckets have moved.
+    /// Passes the target nodes of the `touched` virtual servers to the conntrack scan thread, and wakes the thread if
+    /// hash buckets have moved.
     pub(super) fn update_targets(&self, desired: &Desired, touched: &BTreeSet<Server>) {
         let mut shared = lock(&self.shared);
         shared.lans = desired.lans().cloned().unwrap_or_default();
@@ -101,7 +102,8 @@ impl Reviewer {
         }
     }
 
-    /// Ensures that a `KeptFlows` report is published. Peers assume that a node without one uses steering protocol version 1.
+    /// Ensures that this node has published its remaining DSR flows (`KeptFlows`) at least once. Peers assume that a node without that
+    /// report runs version 1 of the DSR steering protocol.
     pub(super) async fn report_once(&self) {
         let lacks_report = |members: &&watch::Sender<Option<KeptFlows>>| members.borrow().is_none();
         if lock(&self.shared)
@@ -116,7 +118,7 @@ impl Reviewer {
         }
     }
 
-    /// Asks the reviewer thread to record the open connections of these virtual servers. May return before the thread is done.
+    /// Asks the conntrack scan thread to add these virtual servers' open connections to the DSR flow sets. May return before that is done.
     pub(super) async fn adopt(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_adopt.extend(fronts);
@@ -129,7 +131,7 @@ impl Reviewer {
         shared.to_adopt.contains(front) || shared.adopting.contains(front)
     }
 
-    /// Asks the reviewer thread to remove the records of UDP flows and of clients with affinity at these virtual servers.
+    /// Asks the conntrack scan thread to remove the DSR records of UDP flows and of clients with affinity at these virtual servers.
     pub(super) fn forget_clients(&self, fronts: BTreeSet<FrontKey>) {
         if !fronts.is_empty() {
             lock(&self.shared).to_forget.extend(fronts);
@@ -157,13 +159,13 @@ struct Thread {
     records: Records,
     /// This node's hash buckets for each virtual server at the last conntrack scan.
     owned: Owned,
-    /// Every virtual server that was ever steered, because flow records remain after steering ends.
+    /// Every virtual server that has ever used DSR, because its flow records stay in the nftables sets after DSR is turned off.
     recorded: BTreeSet<FrontKey>,
     replies: Replies,
     /// A client that this node cannot reply to, and the route's output interface. Cleared only by a route change: this node gets no DSR
     /// traffic meanwhile, so no connection could show a recovery.
     unanswerable: Option<(IpAddr, Option<u32>)>,
-    /// When the flow records of idle connections were last extended, and conntrack's timeout at that time.
+    /// When the timeouts of the DSR flow records of idle connections were last extended, and conntrack's timeout at that time.
     extended: Option<(Instant, u32)>,
 }
 
@@ -321,7 +323,8 @@ impl Thread {
         Ok((review.kept(), entries))
     }
 
-    /// Reads the records that conntrack cannot supply: clients with affinity, and a sample of flows that may never have reached conntrack.
+    /// Reads from nftables the DSR flow records that conntrack cannot supply: clients with affinity, and a sample of flows that may never
+    /// have reached conntrack.
     async fn read_records(&mut self, review: &mut Review) -> Result<(), Error> {
         let names = |set: Set| BTreeSet::from_iter(self.owned.keys().map(|front| set.name(*front)));
         for name in names(Set::Clients) {

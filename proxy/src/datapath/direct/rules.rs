@@ -22,17 +22,19 @@ pub const TABLE: &str = "ferrolb_direct";
 pub const BUCKETS: u32 = 1024;
 /// The group number that means "no target nodes": this node accepts every packet and records new flows.
 pub(crate) const NO_GROUP: u32 = 0;
-/// The TTL that marks a second chance (the search for the node that has a packet's flow) in steering version 1.
+/// The TTL with which version 1 of the DSR protocol marks a packet that is passed from node to node to find the node that has its flow.
 pub const SECOND_CHANCE_TTL: u8 = 8;
 
-/// The TTL values used as packet marks. They are too low for a client's packet to reach a pod on another node.
+/// The TTL values with which nodes signal to each other how to handle a DSR packet. The values are too low for a client's packet to reach a
+/// pod on another node.
 pub(crate) mod ttl {
-    /// The receiving node serves the packet if it has the flow, and otherwise sends the packet back.
+    /// The TTL that tells the receiving node to serve a DSR packet if it has the flow, and otherwise to send the packet back.
     pub(crate) const ASKED: u32 = 0;
     pub(crate) const RETURNED: u32 = 1;
-    /// The receiving node serves the packet, whether or not it has the flow.
+    /// The TTL that tells the receiving node to serve a DSR packet, whether or not it has the flow.
     pub(crate) const LAST_HOP: u32 = 2;
-    /// The TTL that replaces a TTL mark on the serving node. No client's packet arrives with this TTL, so hand-back skips its own search.
+    /// The TTL that the serving node gives a DSR packet in place of a low signalling TTL. No client's packet arrives with this TTL, so the
+    /// hand-back rules recognise the packet, and do not offer it to the VIP's previous owners.
     pub(crate) const RESTORED: u32 = 72;
 }
 
@@ -67,7 +69,7 @@ pub fn table() -> Table {
     }
 }
 
-/// A small table that tests for the kernel modules that the steering table needs.
+/// A small nftables table that tests for the kernel modules that DSR needs.
 pub fn probe() -> Table {
     Table {
         name: "ferrolb_check",

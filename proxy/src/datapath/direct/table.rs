@@ -1,4 +1,4 @@
-//! Brings the steering table in the kernel to the desired state, in an order that loses no connection.
+//! Brings the DSR nftables table in the kernel to the desired state, in an order that loses no connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,22 +26,22 @@ use crate::meter::Meter;
 use crate::plan::FrontKey;
 use crate::reconciler::{Reconciler, Resync};
 
-/// The delay before unused node groups are removed. Removal needs a later transaction, because a packet may still carry a group's number.
+/// The delay before an unused group of DSR target nodes is removed from nftables. A packet in flight may still carry the group's ID.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
-/// How often to check whether a postponed virtual server's open connections have been recorded.
+/// How often to check whether a virtual server's open connections have been copied from conntrack to nftables, so that DSR can start.
 const ADOPTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct SteeringTable<S = NetlinkSocket> {
     table: Reconciler<Nft<S>, Record>,
-    /// The LANs for which the rules were written, and the indexes of their interfaces.
+    /// The LANs for which the DSR nftables rules were written, and the indexes of their interfaces.
     hooked: Option<(Arc<Lans>, BTreeSet<u32>)>,
     /// The removed virtual servers that still steer their open connections, each with its drain deadline.
     retired: BTreeMap<Server, Instant>,
     next_removal: Option<Instant>,
     /// True if the DSR rules are written, but the elements for interfaces and peers have not been updated yet.
     needs_lan_elements: bool,
-    /// The virtual servers whose open connections are being recorded, and when to check them again.
+    /// The virtual servers whose DSR waits until their open connections are copied from conntrack to nftables, and when to check again.
     postponed: Option<(Vec<Server>, Instant)>,
     /// The thread that syncs the flow records with conntrack. It runs while any virtual server uses DSR.
     reviewer: Option<Reviewer>,
@@ -77,7 +77,7 @@ impl<S: Socket> SteeringTable<S> {
     /// Reads the DSR nftables table that the previous agent has left.
     pub(super) async fn read(&mut self) -> Result<Adopted, Error> {
         self.table.read().await?;
-        // The first sync must visit every virtual server in the adopted table.
+        // Force a full first sync, so that it also visits the virtual servers that only the previous agent's DSR table has.
         self.table.request(Resync::BeforeNextChange);
         Ok(Adopted::new(self.table.record().held().clone()))
     }
@@ -229,8 +229,8 @@ impl<S: Socket> SteeringTable<S> {
         self.retire(&gone, local, now).await?;
         if !wanted.is_empty() {
             self.hook(lans, desired, &wanted).await?;
-            // Wait until the open connections are recorded. Once a new table has its elements, it returns packets without a record, and
-            // another node would reset their connections.
+            // Postpone filling a new DSR table until this node's open connections are recorded in it. The rules would otherwise treat their
+            // packets as unknown and send them back, and another node would reset the connections.
             if self.needs_lan_elements
                 && self.table.record().servers().is_empty()
                 && wanted.iter().any(|server| self.is_adopting(server))
@@ -300,7 +300,7 @@ impl<S: Socket> SteeringTable<S> {
         self.table.commit(&ops).await
     }
 
-    /// Writes the rules and attaches them to the LAN interfaces, unless they already match these LANs and virtual servers.
+    /// Writes the DSR rules and attaches them to the LAN interfaces, unless they already match these LANs and virtual servers.
     async fn hook(
         &mut self,
         lans: &Arc<Lans>,
@@ -316,13 +316,13 @@ impl<S: Socket> SteeringTable<S> {
         let all = desired.servers().keys().chain(self.retired.keys());
         let indexes = BTreeSet::from_iter(all.map(|(_, index)| *index));
         let devices = used_devices(lans, &indexes);
-        // Most LAN changes are member updates, which affect no rule.
+        // Rewrite the DSR rules only if the interfaces have changed. Most LAN updates change only the list of peers, which affects no rule.
         let before = self.hooked.as_ref();
         if before.is_none_or(|(lans, indexes)| used_devices(lans, indexes) != devices) {
             let names = devices.into_values().map(str::to_owned).collect();
             self.table.kernel().set_devices(&names);
             match before {
-                // Rewrite only the rules, because the cached state must keep the node groups that are in use.
+                // Rewrite the DSR rules without rereading the kernel, which would discard the cached node groups that are in use.
                 Some(_) => self.table.kernel().prepare().await?,
                 None => self.table.restore().await?,
             }
@@ -335,7 +335,7 @@ impl<S: Socket> SteeringTable<S> {
         Ok(())
     }
 
-    /// Creates flow records for virtual servers that are not steered yet: first for new connections, then for existing ones.
+    /// Records this node's flows in nftables for virtual servers that are about to use DSR: first new connections, then existing ones.
     async fn adopt(&mut self, wanted: &[Server]) -> Result<(), Error> {
         let (mut ops, mut fronts) = (Vec::new(), BTreeSet::new());
         for &server in wanted {
@@ -385,7 +385,8 @@ impl<S: Socket> SteeringTable<S> {
             }
         }
         self.table.commit(&ops).await?;
-        // This node's UDP and affinity clients go to other nodes now, and must not return when the next pod starts here.
+        // Forget the UDP and affinity clients of virtual servers that lost their last local endpoint. Those clients go to other nodes now,
+        // and must not return when the next pod starts here.
         if let Some(reviewer) = &self.reviewer {
             reviewer.forget_clients(given_up);
         }

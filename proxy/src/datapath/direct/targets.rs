@@ -1,4 +1,4 @@
-//! Chooses the target nodes of one virtual server on one LAN, and tracks the recent owners of its buckets. Pure.
+//! Chooses the DSR target nodes of one virtual server on one LAN, and tracks the recent owners of its client hash buckets. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -20,11 +20,12 @@ use crate::plan::{DNS, FrontKey};
 
 /// How long a node may take to report its remaining flows in hash buckets that moved to other nodes.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
-/// The limit on the average number of former targets per bucket, since each takes a map element. Above it, a flow search visits all nodes.
+/// The limit on the average number of former DSR target nodes per hash bucket, since each takes an nftables map element. Above the limit, a
+/// packet of an unknown flow is offered to all nodes instead.
 const MAX_FORMER_TARGETS: u32 = 8;
 /// The highest acceptable load on a DSR target node, as a percentage of the load that it would get with NAT.
 const MAX_LOAD_PERCENT: u64 = 150;
-/// How long targets may exceed `MAX_LOAD_PERCENT` before the fallback to NAT. A starting or recovering node is a target by then.
+/// How long DSR target nodes may be overloaded before a Service falls back to NAT. Long enough for a starting or recovering node to join.
 pub(super) const MAX_UNFAIR_TIME: Duration = Duration::from_secs(2);
 /// A node keeps its UDP flows and affinities for this long after its endpoints have changed while its agent is down.
 pub(super) const MAX_OUTDATED_TIME: Duration = Duration::from_secs(5);
@@ -43,8 +44,8 @@ pub(super) struct Context<'a> {
     pub(super) now: Instant,
 }
 
-/// Whether the steering node cannot tell new flows from established sessions: with affinity, or UDP other than DNS. Avoiding a target node
-/// then moves its sessions irreversibly.
+/// Whether a DSR virtual server's new flows look the same as its established sessions: with session affinity, or UDP other than DNS.
+/// Diverting new flows from a target node would then also move its sessions for good.
 fn has_hidden_sessions(((_, port, protocol), direct): (FrontKey, &Direct)) -> bool {
     direct.affinity > Some(0) || protocol == Protocol::Udp && (port, protocol) != DNS
 }
@@ -58,7 +59,7 @@ impl Context<'_> {
         }
     }
 
-    /// Whether `node` is excluded because a healthier node has endpoints. The last nodes with endpoints are never excluded.
+    /// Whether `node` is excluded as a DSR target because a healthier node has endpoints. The last nodes with endpoints are never excluded.
     fn is_excluded(&self, node: &str, server: (FrontKey, &Direct)) -> bool {
         let state = self.liveness(node, server);
         let is_better =
@@ -76,11 +77,12 @@ fn is_broken(state: State, server: (FrontKey, &Direct)) -> bool {
 pub(super) struct Targets {
     weights: BTreeMap<SmolStr, u32>,
     by_address: bool,
-    /// The endpoints that the kernel of each node is known to have.
+    /// For each node, a hash of the local endpoints that its kernel is known to be programmed with.
     programmed: BTreeMap<SmolStr, u64>,
-    /// The nodes whose kernels have missed a change of their endpoints, and until when they keep their sessions.
+    /// The nodes whose endpoints changed while their agent was down, each with the time until which it keeps its UDP flows and affinities.
     outdated: BTreeMap<SmolStr, Instant>,
-    /// The hash buckets that each node previously owned, and until when the node's report of its remaining flows may omit them.
+    /// The client hash buckets that each node previously owned, and until when the node is assumed to have flows there
+    /// without reporting them.
     former: BTreeMap<SmolStr, (Buckets, Instant)>,
     /// The nodes with endpoints that were unreachable when targets were last chosen.
     unreachable: BTreeSet<SmolStr>,
@@ -97,7 +99,8 @@ pub(super) struct Decision {
 }
 
 impl Targets {
-    /// The next time at which a former bucket owner or an outdated node expires, or the fallback to NAT begins.
+    /// The next time at which the DSR targets must be chosen again: a node's grace period for old flows ends, or the
+    /// fallback to NAT begins.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         self.former
             .values()
@@ -108,7 +111,7 @@ impl Targets {
             .min()
     }
 
-    /// Why a peer with endpoints is not a target. A peer whose agent is down stays a target while its kernel has the right endpoints.
+    /// Why a peer with endpoints is not a DSR target. A peer whose agent is down stays a target while its kernel has the right endpoints.
     fn exclusion(
         &mut self,
         node: &SmolStr,
@@ -130,7 +133,7 @@ impl Targets {
         let is_current = cx.lans.current.contains(node) || !path.returns_packets();
         let was_target = cx.is_first && cx.adopted.node((front, lan.index), path.mac()).0;
         let is_programmed = is_current || was_target || known == has;
-        // A node that has been away for long may return with an empty kernel.
+        // Forget which endpoints a failed node had programmed: the node may reboot and return without any rules.
         let is_gone = path.state() == State::Failed
             || cx.liveness(node, server) == PeerState::Down && cx.is_excluded(node, server);
         if !is_gone && is_programmed {
@@ -171,7 +174,7 @@ impl Targets {
                 .flatten()
             {
                 excluded.insert(node.clone(), why);
-                // With NAT, a node that is down would serve nobody either.
+                // A node that is down does not count towards the fallback from DSR to NAT, because NAT could not use its endpoints either.
                 let is_down = why == Exclusion::Silent && state != Some(State::Works)
                     || matches!(state, Some(State::Lossy { .. }))
                     || cx.is_excluded(node, server);
@@ -183,7 +186,7 @@ impl Targets {
                 }
             }
         }
-        // With `externalTrafficPolicy: Local`, NAT would use even fewer nodes.
+        // Never fall back from DSR to NAT with `externalTrafficPolicy: Local`: NAT would put the load on even fewer nodes.
         let is_unfair = !direct.is_local && (carried + missing) * 100 > carried * MAX_LOAD_PERCENT;
         let falls_back = self.falls_back(is_unfair, &excluded, cx.now);
         weights.retain(|_, _| !falls_back);
@@ -193,7 +196,8 @@ impl Targets {
         }
         self.remember(&weights, direct.affinity.is_some(), cx);
         self.remember_unreachable(server, cx);
-        // Other nodes may not know of these exclusions, so their reports of kept flows may lack buckets that moved because of them.
+        // A peer may not know that this node excludes a DSR target for these reasons, and so may not report its flows in the hash buckets
+        // that moved as a result. Remember the buckets' former owners while such an exclusion lasts.
         let may_differ = excluded.values().any(|why| {
             matches!(
                 why,
@@ -220,7 +224,8 @@ impl Targets {
         for node in nodes.iter().chain(reported.keys()) {
             let has_endpoints = direct.nodes.get(*node) > Some(&0);
             if !has_endpoints && cx.liveness(node, server) == PeerState::Down {
-                // The node's connections now reach a target, which resets them.
+                // Skip a Down node without endpoints. Packets of its connections then reach a live DSR target, which
+                // resets the connections.
                 continue;
             }
             // A UDP flow stays on a node only while that node has a serving endpoint.
@@ -327,8 +332,8 @@ impl Targets {
         }
     }
 
-    /// Marks unreachable nodes as former owners of all buckets. A partitioned node may serve any client, and can report its flows only some
-    /// time after it returns.
+    /// Marks unreachable nodes as former owners of all DSR hash buckets. A partitioned node may serve any client, and can report its flows
+    /// only some time after it returns.
     fn remember_unreachable(&mut self, (front, direct): (FrontKey, &Direct), cx: &Context<'_>) {
         let before = std::mem::take(&mut self.unreachable);
         for node in direct.nodes.keys() {

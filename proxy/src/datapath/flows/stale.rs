@@ -80,8 +80,8 @@ impl StaleEntries {
         }
     }
 
-    /// Sets which flows of a virtual server may stay. It is called before the kernel is programmed, so that a running search spares the
-    /// flows of a new endpoint.
+    /// Sets which flows of a virtual server may stay in conntrack. Call this before programming the kernel, so that a running cleanup
+    /// spares the flows of a new endpoint.
     pub(super) fn allow(&mut self, front: FrontKey, allowed: &Allowed) {
         self.allowed.insert(front, allowed.clone());
     }
@@ -99,7 +99,7 @@ impl StaleEntries {
         self.check(front);
     }
 
-    /// Cancels the scheduled TCP deletions that no longer apply, because their endpoints are back.
+    /// Cancels the scheduled deletions of TCP conntrack entries that no longer apply, because their endpoints are back.
     pub(super) fn retain_endings(
         &mut self,
         applies: impl Fn(FrontKey, SocketAddr, Ending) -> bool,
@@ -115,7 +115,8 @@ impl StaleEntries {
             return (!flow.is_answered || flow.is_reset) && ends(Ending::Attempts)
                 || flow.is_dnat && ends(Ending::All);
         }
-        // A flow that IPVS translated before the datapath was changed leads nowhere now.
+        // With the nftables datapath, a flow without DNAT is stale: IPVS may have translated it before a datapath
+        // switch, but no longer does.
         let is_translated = flow.is_dnat || self.datapath == Kind::Ipvs;
         self.allowed
             .get(&front)
@@ -175,7 +176,7 @@ impl StaleEntries {
             self.not_before.insert(protocol, now + RETRY_INTERVAL);
             return;
         }
-        // Only TCP searches are rate-limited: they are the most frequent, and less urgent for clients than those of UDP.
+        // Only conntrack searches for TCP are rate-limited: they are the most frequent, and less urgent for clients than those of UDP.
         if protocol == Protocol::Tcp {
             self.not_before.insert(
                 protocol,

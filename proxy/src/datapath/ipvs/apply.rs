@@ -48,7 +48,7 @@ pub fn stands(held: &Observed, service: &LoweredService) -> bool {
     stands_in(held, service, None)
 }
 
-/// Like `stands`, restricted to the IP family in `only`, if any.
+/// Whether connections to a Service reach an endpoint in the kernel state `held`. `only` restricts the check to one IP family.
 pub(super) fn stands_in(held: &Observed, service: &LoweredService, only: Option<Family>) -> bool {
     has_servers(held, service, only, |Wanted { reals, .. }, (_, held)| {
         reals.is_empty() || reals.keys().any(|addr| held.contains_key(addr))
@@ -60,7 +60,8 @@ pub fn holds(held: &Observed, service: &LoweredService) -> bool {
     holds_in(held, service, None)
 }
 
-/// Like `holds`, restricted to the IP family in `only`. Elements of both families are checked, because they change in one transaction.
+/// Whether the kernel has everything that a Service needs in the IP family `only`, or in both. nftables elements are always checked for
+/// both families, because they change in one transaction.
 pub(super) fn holds_in(held: &Observed, service: &LoweredService, only: Option<Family>) -> bool {
     let elements = |(set, element): &(&'static str, _)| {
         held.elements.get(set).is_some_and(|e| e.contains(element))

@@ -1,4 +1,4 @@
-//! IPVS planning and lowering without a loop or a kernel, for tests and benchmarks.
+//! Computes the desired IPVS state of Services without a sync loop or a kernel, for tests and benchmarks.
 
 pub use crate::compat::desired::Desired;
 

@@ -51,7 +51,7 @@ pub struct Ipvs<K> {
     is_starting: bool,
     /// Whether the kernel had kube-proxy rules and no Service IP at startup.
     replaces_kube_proxy: bool,
-    /// The kernel objects whose operations failed in the last audit or since. They are retried without a resync.
+    /// The kernel objects whose operations failed in the last audit or since. They are retried without rereading the kernel.
     refused: Touched,
     readiness: Readiness,
     flows: FlowCleaner,
@@ -182,7 +182,8 @@ impl<K: Kernel + Inspect> Ipvs<K> {
             }
         }
         let (kernel, held) = self.reconciler.split();
-        // IPVS reschedules by itself, but drops a SYN to get rid of the conntrack entry (`ip_vs_in_hook`).
+        // Delete the conntrack entries of unanswered SYNs to real servers with weight 0. IPVS would pick another real server by itself, but
+        // only after dropping one SYN to get rid of the old entry (`ip_vs_in_hook`).
         let is_withdrawn = |front, endpoint, _| {
             let server = held.servers.get(&lower::ipvs::address_id(front));
             server

@@ -14,7 +14,7 @@ const MAX_SAMPLED_REAL_SERVERS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
-    /// The virtual server that the last check sampled.
+    /// The virtual server that the last spot check looked up in the kernel to detect a flush.
     sentinel: Option<VirtualServerId>,
     /// The virtual server that was deleted last, or whose real servers changed last.
     last_changed: Option<VirtualServerId>,
@@ -41,7 +41,7 @@ impl Sampler {
         let is_trusted = reconciler.is_trusted();
         let (kernel, held) = reconciler.split();
         self.sentinel = lowered.server_after(self.sentinel.as_ref());
-        // Skip a virtual server or IP that the kernel refused, because its absence is not damage.
+        // Do not spot-check a virtual server or IP that the kernel refused to create, because its absence would be mistaken for a flush.
         let sentinel = self.sentinel.filter(|id| {
             let bound = match id {
                 VirtualServerId::Address { addr, .. } => {
@@ -64,7 +64,8 @@ impl Sampler {
             if recorded.len() <= MAX_SAMPLED_REAL_SERVERS
                 && kernel.reals(id).await?.unwrap_or_default() != *recorded
             {
-                // Another program may own a virtual server that we deleted, so sample it again only if the repair changes it.
+                // Stop spot-checking this virtual server. If ferrolb deleted it and another program recreated it, every
+                // check would trigger a repair.
                 self.last_changed = None;
                 return Ok(Some(Damage::Server));
             }

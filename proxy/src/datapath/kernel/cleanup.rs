@@ -115,7 +115,7 @@ pub(crate) async fn remove_nat_table() -> Result<Option<BTreeSet<SocketAddr>>, K
     Ok(Some(servers.collect()))
 }
 
-/// Removes direct forwarding, hand-back, the flush guard and the nftables datapath.
+/// Removes the kernel state of everything but IPVS: DSR, connection hand-back, the ruleset flush guard and the nftables datapath.
 pub(crate) async fn remove_all_but_ipvs(config: &LinuxConfig) -> Vec<KernelError> {
     let mut errors = Vec::from_iter(crate::datapath::direct::kernel::remove().await.err());
     errors.extend(crate::hand_back::kernel::remove().await.err());

@@ -69,7 +69,7 @@ pub struct Memory {
     pub answered_reads: usize,
     /// How often [`Inspect::traffic`] was called.
     pub countings: usize,
-    /// How often `correct_settings` was called.
+    /// How often `correct_settings` (which repairs sysctls and timeouts) was called on the simulated kernel.
     pub mends: usize,
     /// Simulated external changes to kernel settings, which the next `correct_settings` returns.
     pub meddled: Vec<CorrectedSetting>,
@@ -89,7 +89,7 @@ pub struct Memory {
     pub hangs: bool,
     /// The simulated time, in seconds.
     pub now: u32,
-    /// Every requested operation.
+    /// Every operation that was sent to the simulated kernel.
     pub log: Vec<Op>,
     /// The conntrack entries on which [`Kernel::delete_flows`] works.
     pub conntrack: Vec<(Protocol, Flow)>,
@@ -227,7 +227,7 @@ impl Memory {
                 .iter()
                 .find_map(|op| self.one(op).err().map(|errno| (op, errno)));
             if let Some((op, errno)) = bad {
-                // A transaction is all or nothing.
+                // Roll back the set elements, because an nftables transaction is atomic.
                 if let Some(elements) = before {
                     self.held.elements = elements;
                 }

@@ -175,7 +175,8 @@ impl<S: Socket> Parts<S> {
                 (Some(Part::Links), _) => self.routes.apply(run).await,
                 (Some(Part::IpVs), Some(ipvs)) => ipvs.apply(run).await,
                 (_, Some(_)) => self.nft.apply(run).await,
-                // Without IPVS the nftables sets hold all endpoints, so verify now to spare the next audit a large dump.
+                // The nftables datapath's sets hold all endpoints. `apply_verified` lets the next audit skip dumping them if no other
+                // program has changed the ruleset.
                 (_, None) => self.nft.apply_verified(run).await,
             };
             silent |= refusals.iter().any(|(_, e)| e.is_unanswered_or_skipped());

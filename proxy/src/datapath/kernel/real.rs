@@ -331,7 +331,7 @@ impl Inspect for LinuxKernel {
 
     async fn take_outcomes(&mut self) -> EndpointOutcomes {
         match &self.accounting {
-            // `traffic` has already listed conntrack.
+            // With the nftables datapath, the preceding `traffic` call has already dumped conntrack, so no second dump is needed.
             Some(accounting) if self.kind == Kind::Nftables => accounting.take_outcomes(),
             Some(accounting) => accounting.list().await.take_outcomes(),
             None => EndpointOutcomes::new(),

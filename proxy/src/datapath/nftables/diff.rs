@@ -202,7 +202,7 @@ fn elements(front: FrontKey, server: &VirtualServer, held: &Observed) -> Vec<Ite
                 let suspects = server.endpoints.iter().filter(|e| e.is_affinity_only);
                 usable.extend(suspects.map(|e| e.addr));
             }
-            // Of two endpoints with one hash, one gets the returning clients of both.
+            // Session affinity remembers an endpoint by its hash. If two endpoints' hashes collide, one gets the returning clients of both.
             let usable = BTreeMap::from_iter(usable.into_iter().map(|e| (remembered(e), e)));
             out.extend(usable.into_iter().map(|one| numbered(view.usable(f), one)));
         }

@@ -1,4 +1,4 @@
-//! Lowers one Service's plan to virtual servers. Pure.
+//! Translates one Service's plan into the virtual servers of the nftables datapath. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -53,7 +53,7 @@ pub(super) struct Endpoint {
     pub(super) grace: Option<NonZeroU16>,
 }
 
-/// The desired kernel state and the report of one Service.
+/// The desired kernel state and the status of one Service.
 #[derive(Debug, Default)]
 pub(super) struct LoweredService {
     pub(super) servers: Vec<(FrontKey, VirtualServer)>,
@@ -72,7 +72,7 @@ pub(super) fn why_substituted(wanted: Scheduler) -> Option<String> {
     })
 }
 
-/// Lowers a Service's plan to virtual servers. `configured` is the scheduler of a Service that names none.
+/// Translates a Service's plan into virtual servers. `configured` is the scheduler of a Service that names none.
 pub(super) fn lower(key: &ObjectKey, plan: &ServicePlan, configured: Scheduler) -> LoweredService {
     let tables = plan.ports.iter().flat_map(PortPlan::served);
     let tables: usize = tables

@@ -55,7 +55,7 @@ pub struct Nftables<K> {
     readiness: Readiness,
     stale: StaleFlows,
     flows: FlowCleaner,
-    /// The virtual server that the last check sampled.
+    /// The virtual server that the last spot check looked up in the kernel to detect a flush.
     sentinel: Option<FrontKey>,
     inspector: Inspector,
     meter: Meter,
@@ -147,7 +147,8 @@ impl<K: NatKernel> Nftables<K> {
             let is_pending = failed.contains(object) || !has_rules;
             self.readiness
                 .set_pending(*object, is_pending, &self.desired);
-            // The virtual server's Service may have been deleted while no agent ran.
+            // Delete the UDP and SCTP flows of any unwanted virtual server here: a Service deleted while no agent ran
+            // causes no change event.
             if let Object::Server(front) = object
                 && self.desired.server(front).is_none()
             {
@@ -295,7 +296,8 @@ impl<K: NatKernel> Backend for Nftables<K> {
     }
 }
 
-/// A virtual server's route and two elements to spot-check. They come from the cached kernel state, so refused operations are not damage.
+/// A virtual server's route and two elements to spot-check. They come from the cached kernel state, so an object that the kernel refused to
+/// create is not mistaken for a flush.
 fn samples(front: FrontKey, held: &Observed) -> Vec<Op> {
     let (family, first_slot) = (Family::of(front.0), diff::key_with(front, Key::Number(0)));
     let keys = [

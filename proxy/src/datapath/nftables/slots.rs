@@ -69,7 +69,7 @@ impl Slots {
         } else {
             weights.keys().copied().collect()
         };
-        // Repeat the endpoints to fill the default slots, so that the first random draw seldom finds an empty one.
+        // Repeat a short endpoint list to fill the `DEFAULT_SLOTS` map entries, so that the first random index seldom hits an empty entry.
         let times = (DEFAULT_SLOTS as usize)
             .checked_div(endpoints.len())
             .unwrap_or(0);

@@ -61,7 +61,8 @@ impl StaleFlows {
             front.2 == Protocol::Tcp && e.keeps_connections && has_left(desired, front, e.addr)
         };
         for endpoint in old.endpoints.iter().filter(left) {
-            // A Pod on a node that does not answer is still listed, and may still run.
+            // A terminating Pod has exited only once it leaves the EndpointSlices. On an unresponsive node it stays
+            // listed, and may still run.
             let has_ended =
                 endpoint.is_terminating && find(desired, front, endpoint.addr).is_none();
             let time = match endpoint.grace {

@@ -21,8 +21,7 @@ const ICMP_TYPES: &[u8] = &[8, 3, 11, 12];
 /// ICMPv6 types that may reach a Service IP: the equivalents of `ICMP_TYPES`, plus packet too big and neighbour discovery.
 const ICMPV6_TYPES: &[u8] = &[128, 1, 2, 3, 4, 135, 136];
 
-/// Whether the packet does not arrive from another node. A pod of another node counts as an outsider here, whatever range its
-/// address is in.
+/// Matches a packet whose input interface carries no traffic from other nodes. This excludes remote pods, whatever their source IP.
 const NOT_FROM_FAR: Statement = InSet(&[Selector::InputInterface], set::FARIF, false);
 
 /// Matches a packet from a local pod by its input interface, which is also available in POSTROUTING (`ip_output`, since Linux 5.5).
@@ -92,7 +91,7 @@ fn masquerade(protocol: Protocol, ports: SourcePorts) -> Vec<Rule> {
     rules
 }
 
-/// The rule that calls [`bridged`] for a packet from a bridge.
+/// The rule that sends a packet from a bridge to the chain [`bridged`], which handles frames that are not addressed to this node.
 pub(crate) fn from_bridge() -> Rule {
     rule(
         "it may only pass through",
@@ -151,7 +150,7 @@ pub(crate) fn chains(ports: SourcePorts) -> impl Iterator<Item = Chain> {
 fn masquerade_classes(w: &FamilySelectors) -> Vec<Chain> {
     let f = w.family;
     let lo = || rule("the node to itself", &[OutputInterface("lo"), RETURN]);
-    // A frame that was bridged has no input interface here (`br_nf_post_routing`).
+    // Recognise bridged pod traffic by its output interface, because it has no input interface in POSTROUTING (`br_nf_post_routing`).
     let to_pods = InSet(&[Selector::OutputInterface], set::PODIF, true);
     let within_bridge = [Is(Selector::InputIndex, 0), to_pods, SourceIsLocal(false)];
     let (hair, masquerade) = (go(class::masq_hair(f)), go(class::MASQ));

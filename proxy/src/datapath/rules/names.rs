@@ -32,7 +32,8 @@ pub mod set {
     /// For each port with affinity, the chain that remembers its clients for its timeout.
     pub const TIMEOUT: &str = "timeouts";
 
-    /// Like `usable`, for the all-endpoints fwmark server of a Local policy. Keyed by Service port ID and endpoint ID.
+    /// Maps a Service port ID and an endpoint ID to the firewall mark that pins an in-cluster client to that endpoint, for session affinity
+    /// with `externalTrafficPolicy: Local`.
     pub const USABLE_INSIDE: &str = "usable_inside";
 
     names! {
@@ -46,13 +47,13 @@ pub mod set {
         pub svccidr = "svccidr4", "svccidr6";
         /// Source CIDRs that count as pods of this cluster.
         pub localsrc = "localsrc4", "localsrc6";
-        /// The sources in `localsrc` that may be pods of this node.
+        /// The set of pod CIDRs that may contain pods of this node.
         pub nodesrc = "nodesrc4", "nodesrc6";
         /// Source CIDRs that are not masqueraded on their way to a ClusterIP.
         pub clusrc = "clusrc4", "clusrc6";
         /// Every virtual server. With IPVS, each maps to its class: the verdict for new connections.
         pub svc = "svc4", "svc6";
-        /// Firewall mark of every virtual server under a Local policy.
+        /// Firewall mark of every virtual server with `externalTrafficPolicy: Local`.
         pub mark = "mark4", "mark6";
         /// Virtual servers with loadBalancerSourceRanges.
         pub lbsrc = "lbsrc4", "lbsrc6";
@@ -72,7 +73,7 @@ pub mod set {
         pub usable = "usable4", "usable6";
         /// Maps each real server to its session affinity firewall mark, for debugging and for the next start. No rule reads this map.
         pub affinity_server = "twin4", "twin6";
-        /// Like `affinity_server`, for the all-endpoints (fwmark) servers.
+        /// Maps each real server of an all-endpoints fwmark server (`externalTrafficPolicy: Local`) to its session affinity firewall mark.
         pub affinity_server_inside = "twin_inside4", "twin_inside6";
         /// Each virtual server with session affinity, paired with the ID of its IP within the Service port.
         pub home = "home4", "home6";
@@ -88,7 +89,8 @@ pub mod set {
         pub(crate) passed = "passed4", "passed6";
     }
 
-    // In the kernel, affinity servers are named "twin". The set names must not change, because a restart adopts the sets by name.
+    // The nftables sets for session affinity's fwmark servers are named "twin". The names must not change, because a
+    // restart adopts the sets by name.
     #[doc(hidden)]
     pub use crate::compat::aliases::{twin, twin_inside};
 }
@@ -126,13 +128,13 @@ pub mod class {
     /// The chain that masquerades a connection.
     pub(crate) const MASQ: &str = "masq_do";
 
-    /// Applies session affinity to packets for the all-endpoints (fwmark) server.
+    /// The chain that applies session affinity to this node and its pods, which reach all endpoints despite `externalTrafficPolicy: Local`.
     pub(crate) const RECALL_INSIDE: &str = "recall_inside";
 
     names! {
-        /// This node and its pods reach all endpoints; other clients reach those of this node.
+        /// The chain for `externalTrafficPolicy: Local`: this node and its pods reach all endpoints, and other clients only local ones.
         pub int_mark = "int_mark4", "int_mark6";
-        /// Like [`int_mark`], but this node has no endpoint: new connections of other clients are dropped.
+        /// The chain for `externalTrafficPolicy: Local` without local endpoints: serves this node and its pods, and drops other clients.
         pub int_only = "int_only4", "int_only6";
         /// The chain that masquerades all clients.
         pub masq_all = "masq_all4", "masq_all6";

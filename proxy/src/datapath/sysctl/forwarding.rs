@@ -179,7 +179,8 @@ fn accept_redirects(net: &Path, changes: &Changes) -> Option<(PathBuf, String)> 
     let now = files::read(&path).ok()?;
     let value = match changes.get(ACCEPT_REDIRECTS) {
         Some(change) => change.original(&now).to_owned(),
-        // Earlier versions did not record `all/accept_redirects`. The kernel's 1 matters only where it would overrule an interface's 0.
+        // Earlier ferrolb versions did not save `all/accept_redirects`, which the kernel sets to 1 when forwarding is turned off. Keep the
+        // current value only if that 1 would override an interface's 0.
         None => {
             let interfaces = files::read_each(net, conf(IPV4), "accept_redirects");
             interfaces

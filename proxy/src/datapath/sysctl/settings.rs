@@ -58,13 +58,13 @@ impl Conntrack {
 #[derive(Debug, Clone, Copy)]
 enum Keeps {
     Nothing,
-    /// Any of these values, which work as well as the desired value.
+    /// Keep the sysctl if it has any of these values, which work as well as the desired value.
     AnyOf(&'static [u64]),
-    /// Any value except this one, the kernel's default.
+    /// Keep the sysctl's existing value unless it is this one, the kernel's default.
     AllBut(u64),
-    /// Any value except 0: the sysctl is a boolean.
+    /// Keep any nonzero value of a boolean sysctl.
     On,
-    /// A higher limit, and 0, which is no limit.
+    /// Keep the sysctl's existing value if it is a higher limit than desired, or 0 (unlimited).
     Higher,
 }
 

@@ -216,7 +216,7 @@ pub(super) async fn remove<S: Socket>(
         rule.attributes.push(RuleAttribute::Handle(*handle));
         messages.push(table_of(place).message(0, DeleteRule(rule)));
     }
-    // Once all chains are empty, no chain uses another.
+    // Flush all chains before deleting any, because a chain cannot be deleted while a rule jumps to it.
     for step in [nft::flush_chain, nft::delete_chain] {
         let chains = found.chains.iter().filter(|place| !place.legacy);
         messages.extend(chains.map(|place| step(table_of(place), &place.chain)));

@@ -137,7 +137,7 @@ pub(super) fn about(
     mut attributes: Vec<DefaultNla>,
 ) -> NetfilterMessage {
     attributes.push(tuple(TUPLE_ORIG, entry.tuple));
-    // A kernel without conntrack zones refuses the attribute.
+    // Omit the zone attribute for the default zone, because a kernel without conntrack zones refuses the attribute.
     if entry.tuple.zone != 0 {
         attributes.push(DefaultNla::new(ZONE, entry.tuple.zone.to_be_bytes().into()));
     }

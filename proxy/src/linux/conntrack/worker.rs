@@ -68,7 +68,7 @@ impl Worker {
         done
     }
 
-    /// Wakes the worker thread. While conntrack has few entries, also waits for the result, so that the next report includes it.
+    /// Wakes the worker thread. While conntrack has few entries, also waits for the result, so that the next status report includes it.
     pub(crate) async fn wake_and_wait(&self) {
         let is_quick = of_conntrack("count").is_none_or(|count| count <= MAX_AWAITED_ENTRIES);
         let done = self.wake();

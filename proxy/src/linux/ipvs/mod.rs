@@ -250,7 +250,7 @@ impl<S: Socket> IpVs<S> {
     ) -> Result<Option<Reals>, KernelError> {
         let real = |value: &[u8]| Ok(attr::dest_from(id, value)?.map(|d| (d.addr, d)));
         let dests = self.dests(id, real).await?;
-        // The kernel's order does not matter, because `collect` sorts once.
+        // The order in which the kernel dumps real servers does not matter, because `collect` sorts them.
         Ok(dests.map(|dests| dests.into_iter().flatten().collect()))
     }
 

@@ -70,7 +70,8 @@ pub(crate) fn filters() -> Result<Vec<StrictChain>, KernelError> {
 /// Removes the chains that `goes` selects, and the jumps to them from built-in chains. Each table changes atomically. The other rules keep
 /// their counters.
 pub(crate) fn remove(goes: impl Fn(&Table, &Chain) -> bool) -> Result<(), KernelError> {
-    // A pod does not see the host's xtables lock. The kernel then refuses a table whose number of rules has changed since it was read.
+    // The xtables lock is best effort, because a pod does not see the host's lock file. Without the lock, the kernel still refuses to
+    // replace a table whose number of rules has changed since it was read.
     let _lock = File::open(LOCK).and_then(|file| file.lock().map(|()| file));
     for table in tables() {
         let table = table?;

@@ -98,7 +98,7 @@ impl Table {
                 _ => {}
             }
             let denies = target == "REJECT" || matches!(verdict, Some((_, DROP)));
-            // The addresses, interfaces and protocol end at `nfcache`. Matches would follow the header.
+            // In `struct ipt_entry`, the address, interface and protocol selectors end at `nfcache`. Match extensions follow the struct.
             let selectors = rest.get(..offsets(family) - size_of::<u32>())?;
             let header = if family == Family::V4 { 112 } else { 168 };
             entries.push(Entry {

@@ -71,7 +71,7 @@ pub(super) fn local_route(addr: IpAddr, index: u32) -> RouteMessage {
     message.header.destination_prefix_length = family.bits();
     message.header.table = TABLE_LOCAL;
     message.header.kind = RouteType::Local;
-    // For a deletion: matches any scope.
+    // In a route deletion, the scope `NoWhere` matches a route of any scope.
     message.header.scope = RouteScope::NoWhere;
     message.attributes = vec![
         RouteAttribute::Destination(RouteAddress::from(addr)),

@@ -81,7 +81,7 @@ impl Links<NetlinkSocket> {
 }
 
 impl<S: Socket> Links<S> {
-    /// Like `open`, with an existing netlink channel.
+    /// Creates the `kube-ipvs0` client on an existing netlink channel.
     pub(crate) fn over(
         channel: Channel<S>,
         node_v4: Option<Ipv4Addr>,
@@ -143,7 +143,7 @@ impl<S: Socket> Links<S> {
         if self.find().await?.is_some() {
             return Ok(());
         }
-        // The kernel loads the `dummy` driver, which then rejects this MAC address (`dummy_validate`).
+        // Test for the `dummy` driver without creating an interface: the driver loads, then rejects the all-zero MAC (`dummy_validate`).
         match self.create(LinkAttribute::Address(vec![0; 6])) {
             Err(KernelError::Refused { source, .. }) if source.kind() == AddrNotAvailable => Ok(()),
             result => result,

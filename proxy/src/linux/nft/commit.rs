@@ -172,7 +172,7 @@ async fn commit<'a, S: Socket>(
         let mut at_fault: BTreeMap<usize, io::Error> = BTreeMap::new();
         for (message, error) in errors {
             match message.checked_sub(1).and_then(|inner| owners.get(inner)) {
-                // A replacement has two messages. The second one carries the useful error.
+                // Replacing a set element takes a delete and an add message. If both fail, keep the later error, which is the useful one.
                 Some(&unit) => at_fault.insert(unit, error),
                 None => return Err((units, refused("change nf_tables", error))),
             };

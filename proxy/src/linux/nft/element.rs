@@ -210,7 +210,8 @@ pub(super) fn elements(set: &SetDef, mut dumped: Vec<DumpedElement>) -> BTreeSet
                 Some(Element {
                     key: key(set.key, &r.key, last)?,
                     value: match r.value {
-                        // A dump does not tell an IPv4 address from a number.
+                        // A map value of four bytes is decoded as a mark, because dumps carry no types. In a next-hop
+                        // map it is an IPv4 address.
                         Some(Value::Mark(raw)) if set.next_hops().is_some() => {
                             Some(Value::Endpoint(raw.to_ne_bytes().into(), 0))
                         }

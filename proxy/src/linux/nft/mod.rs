@@ -74,7 +74,7 @@ impl Nft<NetlinkSocket> {
 }
 
 impl<S: Socket> Nft<S> {
-    /// Like `open`, with an existing netlink channel.
+    /// Creates the client for the nftables table `table` on an existing netlink channel.
     pub(crate) fn over(channel: Channel<S>, table: Table) -> Self {
         let chains = table.chains.iter().map(|c| c.name).collect();
         Self {
@@ -95,7 +95,8 @@ impl<S: Socket> Nft<S> {
         self
     }
 
-    /// Adds on-demand chains to the desired table, and returns them. The next check looks for them in the kernel.
+    /// Adds the optional base chains that `is_needed` selects to the desired nftables table, and returns them. The next
+    /// check expects them in the kernel.
     fn require_chains(&mut self, is_needed: impl Fn(&str, &[&str]) -> bool) -> Vec<Chain> {
         let added = self.on_demand.add_to(&mut self.table, is_needed);
         if !added.is_empty() {
@@ -104,7 +105,7 @@ impl<S: Socket> Nft<S> {
         added
     }
 
-    /// Deletes the on-demand chains that none of the programmed `elements` needs.
+    /// Deletes the optional base chains that none of the programmed `elements` needs.
     pub(crate) async fn remove_unused_chains(
         &mut self,
         elements: &Elements,
@@ -128,7 +129,8 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// Reads the table's sets, chains and rules. Adopts into the desired table an earlier agent's on-demand and timeout chains.
+    /// Reads the table's sets, chains and rules. Adopts into the desired table an earlier agent's optional base chains
+    /// and session affinity timeout chains.
     async fn present(&mut self) -> Result<LoadedRuleset, KernelError> {
         let present = read::present(&mut self.channel, self.id).await?;
         for name in present.chain_names() {
@@ -171,7 +173,8 @@ impl<S: Socket> Nft<S> {
             }
             match self.update(&present).await {
                 Ok(()) => return self.sweep(&present).await,
-                // Repeating the transaction would add the rules twice, so the table is read again instead.
+                // An unanswered transaction may have been applied, and resending it would add the rules twice. Read the
+                // table again instead.
                 Err(error) if error.is_unanswered() && !tries.is_empty() => {}
                 Err(error) => return Err(error),
             }
@@ -181,7 +184,7 @@ impl<S: Socket> Nft<S> {
     /// Checks that the kernel would accept the whole table. The transaction is never committed, as with `nft --check`.
     pub(crate) async fn check(&mut self) -> Result<(), KernelError> {
         self.exists().await?;
-        // A running agent may have a table with the real name.
+        // Use another table name for the dry run, because a running agent may have a table with the real name.
         let mut table = self.table.clone();
         table.name = "ferrolb_check";
         let mut all = vec![begin()];
@@ -369,7 +372,8 @@ impl<S: Socket> Nft<S> {
                 return Ok(false);
             }
         }
-        // `nft list` omits the rule fingerprints, so a saved ruleset has none. The table's handle would miss a reload after `flush table`.
+        // Detect a table that was reloaded from a saved ruleset: its rules have lost ferrolb's fingerprints, which `nft list` omits.
+        // Comparing table handles would miss a reload after `flush table`.
         let with_rules = base_chains().filter(|chain| !chain.rules.is_empty());
         if let Some(chain) = with_rules.min_by_key(|chain| chain.rules.len()) {
             let rules = read::rules(&mut self.channel, self.id, Some(chain.name)).await?;

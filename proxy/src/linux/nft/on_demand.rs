@@ -12,7 +12,7 @@ pub(super) fn is_used(sets: &[&str], elements: &Elements) -> bool {
     all.any(|elements| !elements.is_empty())
 }
 
-/// The definitions of a table's on-demand chains, each with the sets whose elements need it.
+/// The definitions of a table's optional base chains, each with the sets whose elements need it.
 #[derive(Debug, Default)]
 pub(super) struct OnDemandChains(Vec<(Chain, &'static [&'static str])>);
 

@@ -32,7 +32,7 @@ pub enum Field {
     Mark,
     /// `classid`, the type of [`Selector::Priority`].
     Class,
-    /// The endpoint index that a [`Slot`] computes. In a key, this field follows an address, a protocol and a port.
+    /// The type of an endpoint's index in a DNAT map, as a [`Slot`] computes it. In a key, it follows an address, a protocol and a port.
     Slot,
     /// `iface_index`.
     InterfaceIndex,

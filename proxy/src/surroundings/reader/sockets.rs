@@ -69,7 +69,7 @@ fn read_proc(protocol: Protocol, listeners: &mut Listeners) -> io::Result<()> {
         for line in BufReader::new(file).lines().skip(1) {
             match listener(&line?, listening) {
                 Some(local) => listeners.add(local, protocol, false),
-                // Listeners come first, so the connections need not be read.
+                // `/proc/net/tcp` lists listening sockets first, so stop at the first socket in another state.
                 None if protocol == Protocol::Tcp => break,
                 None => {}
             }

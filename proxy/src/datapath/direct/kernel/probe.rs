@@ -17,10 +17,10 @@ use crate::datapath::direct::rules::{PROBE_SOURCE_4, PROBE_SOURCE_6};
 use crate::plan::FrontKey;
 
 const SOURCE_PORT: u16 = 49152;
-/// The size of a probe. A steered packet that is too long for its target causes no ICMP error, so probes test the full size.
+/// The size of a DSR path probe. Probes are full-sized, because a frame that is too long for the target node is lost without an ICMP error.
 const ETHERNET_MTU: usize = 1500;
 
-/// A packet socket that sends probes. It receives nothing, because nftables rules count the returned ones.
+/// A packet socket that sends layer 2 path probes to peer nodes. It receives nothing, because nftables rules count the returned ones.
 #[derive(Debug)]
 pub(crate) struct ProbeSocket(OwnedFd);
 

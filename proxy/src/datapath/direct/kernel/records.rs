@@ -38,7 +38,7 @@ impl Connections {
     }
 }
 
-/// The kinds of nftables sets that hold flow records.
+/// The kinds of nftables sets that record which DSR flows this node serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Set {
     Flows,
@@ -91,7 +91,7 @@ fn connection(key: &ElementKey) -> Option<Connection> {
     }
 }
 
-/// An operation on a flow record.
+/// An operation on a flow record: an nftables set element which shows that this node serves a DSR flow.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Change {
     Add,
@@ -100,7 +100,7 @@ pub(crate) enum Change {
     Replace,
 }
 
-/// Access to the flow record sets of one network namespace.
+/// A netlink client for the nftables sets that record which DSR flows this node serves.
 #[derive(Debug)]
 pub(crate) struct Records(Nft<NetlinkSocket>);
 

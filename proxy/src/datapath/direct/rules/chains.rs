@@ -1,4 +1,4 @@
-//! The chains that recognise and record this node's flows. [`super::search`] has the chains for all other packets.
+//! The DSR nftables chains that recognise and record this node's flows. [`super::search`] has the chains for all other packets.
 
 use super::common::{ACK, FIN, IS_SERVING, IS_TCP, IS_UDP, RST, SEND, SYN, lower_ttl, when};
 use super::headers::{DESTINATION_MAC, GROUP, HEADERS, Headers, SOURCE_MAC, TCP_FLAGS};
@@ -21,7 +21,7 @@ const TAKE: &str = "take";
 
 /// Matches `PACKET_HOST`, which excludes flooded frames and frames for a macvlan.
 const IS_FOR_THIS_NODE: Statement = Is(PacketType, 0);
-/// Like `IS_FOR_THIS_NODE`, on a bridge port, where the packet type is not set yet.
+/// Matches a frame for this node on a bridge port by its destination MAC address, because the packet type is not set there yet.
 const IS_FOR_THE_BRIDGE: Statement = InSet(&[InputIndex, DESTINATION_MAC], name::BRIDGED, true);
 
 fn take() -> Rule {
@@ -171,7 +171,7 @@ fn packet(h: &Headers) -> Chain {
     regular(name::packet(f), rules)
 }
 
-/// The chain for IP fragments. The first fragment may pass a node twice; the others follow its last departure, to the node that kept it.
+/// The DSR chain for IP fragments. Later fragments have no ports, so they go to the node to which this node last sent the first fragment.
 fn fragment(h: &Headers) -> Chain {
     let [sent, begun, overtaken] =
         [name::fragments, name::begun, name::overtaken].map(|name| name(h.family));
@@ -234,7 +234,8 @@ fn tcp(h: &Headers) -> [Chain; 5] {
             go(name::closed(f)),
         ),
         rule("any other", &[jump(name::unknown(f))]),
-        // A flow record would pin another node's connection to this node permanently.
+        // Without a group of DSR target nodes, no peer was searched for this flow. Accept the packet without recording the flow: a record
+        // could pin another node's connection to this node permanently.
         when("no node was asked", &[Is(Priority, NO_GROUP)], go(TAKE)),
         stays.clone(),
     ];

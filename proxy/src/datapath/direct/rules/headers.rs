@@ -21,7 +21,7 @@ type Key = &'static [Selector];
 
 pub(super) const GROUP: Key = &[Priority];
 
-/// The nftables lookup keys that begin with a packet's node group and hash bucket.
+/// The nftables lookup keys that begin with the ID of a packet's group of DSR target nodes and its client hash bucket.
 #[derive(Clone, Copy)]
 pub(super) struct Hashed {
     pub(super) bucket: Key,

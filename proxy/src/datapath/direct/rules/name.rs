@@ -12,34 +12,35 @@ pub const OUTPUT: &str = "out_interface";
 pub const BRIDGED: &str = "bridged";
 /// The set of the other nodes' MAC addresses.
 pub const MEMBERS: &str = "members";
-/// Maps each TTL that is not a mark to a lower TTL, because nftables cannot subtract.
+/// Maps each ordinary TTL (one that is not a DSR signal between nodes) to a lower TTL, because nftables cannot subtract.
 pub const LOWER_TTL: &str = "lower_ttl";
-/// Maps a node group and a hash bucket to the target node's MAC address. This node's own buckets have no element.
+/// Maps a DSR node group and a client hash bucket to the target node's MAC address. This node's own buckets have no element.
 pub const BUCKETS: &str = "buckets";
 /// Maps a node group, a hash bucket and the last node searched for a flow to the next node to search. The search starts at this node.
 pub(crate) const ASK: &str = "ask";
-/// Like [`ASK`], for a next node that gets no SYN: it cannot be reached, or must lose its clients with affinity.
+/// The map to the next node to search for a DSR flow, for nodes that must get no SYN: they are unreachable, or must lose their clients with
+/// session affinity. The keys are those of [`ASK`].
 pub(crate) const ASK_FAILED: &str = "ask_failed";
-/// The MAC address for an interface and the hash of a member's name. No rule uses it: the next agent reads it when it starts.
+/// Maps an interface and the hash of a peer's name to the peer's MAC address. No rule uses the map: the next agent reads it when it starts.
 pub(crate) const PATHS: &str = "paths";
 /// The set that counts returned path probes, by interface and sender MAC address.
 pub(crate) const RETURNED: &str = "returned";
-/// Maps a node group to the first peer to search for a flow (steering protocol version 1).
+/// Maps a group of DSR target nodes to the first peer to search for a flow (steering protocol version 1).
 pub const FIRST: &str = "first_node";
-/// Maps a node group to the peer to search for a flow after this node (steering protocol version 1).
+/// Maps a group of DSR target nodes to the peer to search for a flow after this node (steering protocol version 1).
 pub const NEXT: &str = "next_node";
-/// Maps a node group to one of its failed nodes (steering protocol version 1).
+/// Maps a group of DSR target nodes to one of its failed nodes (steering protocol version 1).
 pub const SILENT: &str = "silent_node";
-/// The set of node groups for which this node has endpoints that accept new flows.
+/// The nftables set of DSR target node groups for which this node has endpoints that accept new flows.
 pub const SERVING: &str = "serving";
-/// The set of node groups whose virtual servers have session affinity.
+/// The nftables set of DSR target node groups whose virtual servers have session affinity.
 pub const STICKY: &str = "sticky";
-/// The set of node groups without affinity or former targets. Their clients' packets need no search.
+/// The nftables set of DSR node groups without session affinity or flows on former targets. Packets go straight to the hashed target node.
 pub(crate) const SETTLED: &str = "settled";
-/// Maps each node group with session affinity that this node serves to the chain that records a client.
+/// Maps each DSR node group with session affinity in which this node has endpoints to the chain that remembers a client for the timeout.
 pub const TIMEOUTS: &str = "timeouts";
 
-/// The chain that counts steered packets.
+/// The chain that counts the packets that DSR sends to another node.
 pub const STEERED: &str = "steered";
 /// The chain that counts second chances: searches for the node that has a packet's flow.
 pub const SECOND_CHANCE: &str = "second_chance";
@@ -49,7 +50,7 @@ names! {
     pub addresses = "addresses4", "addresses6";
     /// Maps a virtual server and an input interface to the number of its group of target nodes.
     pub servers = "servers4", "servers6";
-    /// The virtual servers at which only open connections are steered.
+    /// The set of virtual servers that have stopped using DSR, and whose open connections are still sent to their nodes while they drain.
     pub retired = "retired4", "retired6";
     /// The virtual servers whose targets changed recently (steering version 1).
     pub changed = "changed4", "changed6";

@@ -9,7 +9,8 @@ use crate::linux::nft::rule::Statement::{
 };
 use crate::linux::nft::rule::{Chain, Rule};
 
-/// The TTL that marks a packet visiting every node (steering protocol version 1). A SYN uses this TTL plus one, to clear flow records.
+/// The TTL that marks a packet which visits every node in search of its flow (DSR protocol version 1). A SYN uses this TTL plus one, to
+/// clear old records of the flow.
 const VISIT_TTL: u32 = SECOND_CHANCE_TTL as u32;
 const IS_STICKY: Statement = InSet(GROUP, name::STICKY, true);
 const IS_OF_A_MEMBER: Statement = InSet(&[SOURCE_MAC], name::MEMBERS, true);
@@ -82,7 +83,8 @@ fn new_flow(h: &Headers) -> Chain {
             by_port,
         ),
         first_hop(h, h.by_port),
-        // Nodes apply target changes at different times. A non-target would masquerade the packet, or drop it with a Local policy.
+        // A peer with outdated DSR targets may send a new flow here although this node has no endpoint. Pass the packet on to the right
+        // target: this node would masquerade it, or drop it with `externalTrafficPolicy: Local`.
         last_hop(
             "the sender takes this node for a target",
             &[InSet(GROUP, name::SERVING, false)],
@@ -107,7 +109,7 @@ fn steer(h: &Headers, keys: Hashed) -> [Statement; 3] {
     [to_target, lower_ttl(h), go(name::STEERED)]
 }
 
-/// The fast path: in a settled group, only a bucket's target can have a client's flow.
+/// The DSR fast path: without session affinity or flows on former target nodes, a packet goes straight to the node that its hash selects.
 fn skip_search(h: &Headers) -> Rule {
     let is_settled = [InSet(GROUP, name::SETTLED, true)];
     let condition = [&is_from_client(h)[..], &is_settled].concat();
@@ -173,7 +175,8 @@ fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
     rules.extend(ask(&[is_returned], keys.after_source, SEND));
     let searched = name::searched(h.family);
     rules.extend([
-        // A target without the VIP routes the packet back to the VIP's owner, which decrements the TTL from `LAST_HOP` to `RETURNED`.
+        // Drop a packet whose search for its flow ends here twice. A target node without the VIP routes the packet back to the VIP's owner,
+        // which decrements the TTL from `LAST_HOP` to `RETURNED`, so the packet would loop.
         when(
             "it goes in a circle",
             &[is_returned, InSet(h.packet, searched, true)],
@@ -213,7 +216,8 @@ fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
             &[&[IS_OF_A_MEMBER], &begin_visits[..]].concat(),
             go(name::SECOND_CHANCE),
         ),
-        // The sender has already searched all nodes that may have the flow, and this node's buckets may be outdated.
+        // Serve a new flow that a peer sent here. The peer has already searched all nodes that may have the flow, and this node's own map
+        // of hash buckets to nodes may be outdated.
         when(
             "a new flow for this target",
             &[IS_UDP, IS_OF_A_MEMBER, IS_SERVING],

@@ -191,7 +191,8 @@ impl AffinityBuilder<'_> {
         Some(())
     }
 
-    /// Numbers the endpoints that new connections may reach. A draining endpoint keeps its number, because it may come back.
+    /// Assigns session affinity IDs to the endpoints that new connections may reach. A draining endpoint keeps its ID,
+    /// because it may come back.
     fn endpoints(
         &mut self,
         port: &PortPlan,
@@ -315,9 +316,9 @@ fn marked(set: &'static str, to: FrontKey, mark: u32) -> Item {
     item(set, [addr, protocol, port, Key::Number(mark)], None)
 }
 
-/// Numbers a port's IPs, in the bits of [`HOME`]. Each number derives from its IP where possible, so it is stable when other IPs change. An
-/// IP with two virtual servers of the port gets no number, because rules see only the IP after IPVS. Nor does an IP whose virtual server
-/// cannot be persistent.
+/// Assigns each IP of a Service port an ID in the mark bits [`HOME`], so that session affinity can remember which IP a client first used.
+/// An ID derives from its IP where possible, so it is stable when other IPs change. An IP gets no ID if its virtual server cannot be
+/// persistent, or if it has two virtual servers of the port, which the rules after IPVS cannot tell apart.
 fn homes(fronts: impl Iterator<Item = FrontKey>) -> BTreeMap<IpAddr, u32> {
     let mut may_be_home: BTreeMap<IpAddr, bool> = BTreeMap::new();
     for front in fronts {

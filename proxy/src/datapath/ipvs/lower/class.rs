@@ -8,7 +8,7 @@ use crate::datapath::rules::class;
 use crate::linux::nft::rule::{Family, Verdict};
 use crate::plan::{Clients, Masquerade, Served};
 
-/// The verdict for new connections to a virtual server.
+/// The nftables verdict for new connections to a virtual server.
 pub(super) fn verdict(served: &Served, family: Family) -> Verdict {
     match (served.clients, served.inside_reaches_all) {
         (Clients::Served, false) => Verdict::Accept,

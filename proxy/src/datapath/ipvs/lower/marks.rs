@@ -23,11 +23,11 @@ pub type Holder = (ObjectKey, SmolStr, u16, Protocol, Part);
 /// The part of a Service port that a firewall mark identifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// The Service port as a whole.
+    /// The firewall mark identifies the Service port as a whole.
     Port,
-    /// One endpoint of the port.
+    /// The firewall mark identifies one endpoint of a Service port.
     Endpoint(SocketAddr),
-    /// One real server of one of the port's virtual servers.
+    /// The firewall mark identifies one real server of one virtual server, so that session affinity can pin a client to that real server.
     AffinityServer(VirtualServerId, SocketAddr),
 }
 
@@ -57,10 +57,10 @@ pub struct Marks {
     range: Range<u32>,
     given: BTreeMap<Holder, u32>,
     taken: BTreeSet<u32>,
-    /// All marks below this one are taken.
+    /// Where the search for a free firewall mark starts: all lower marks are taken.
     lowest: u32,
     found: BTreeMap<ElementKey, u32>,
-    /// The marks in `found`, which were read from the kernel and are reserved for adoption.
+    /// The firewall marks that the previous agent left in the kernel, reserved so that their Service ports can get them back.
     reserved: BTreeSet<u32>,
 }
 
@@ -124,7 +124,7 @@ impl Marks {
         from.take_while(move |holder| holder.0 == *service)
     }
 
-    /// Returns true if the Service has a firewall mark, or any marks from the kernel are still reserved for adoption.
+    /// Returns true if the Service has a firewall mark, or may still get back one that the previous agent left in the kernel.
     pub fn concern(&self, service: &ObjectKey) -> bool {
         !self.found.is_empty() || self.holders(service).next().is_some()
     }

@@ -54,7 +54,7 @@ pub struct Touched {
 }
 
 impl Touched {
-    /// Adds a Service's IPs, virtual servers and elements.
+    /// Marks a Service's IPs, virtual servers and nftables elements as possibly changed.
     fn service(&mut self, service: &LoweredService) {
         self.addresses.extend(service.addresses());
         self.servers.extend(service.servers().keys());
@@ -127,14 +127,14 @@ pub struct Lowered {
     services: BTreeMap<ObjectKey, LoweredService>,
     /// The Services that use each Service IP.
     users: BTreeMap<IpAddr, SmallSet<ObjectKey>>,
-    /// Reference counts of the shared and global elements. A virtual server's own elements are stored with its Service.
+    /// Reference counts of the shared and node-wide nftables elements. A virtual server's own elements are stored with its Service.
     shared: BTreeMap<&'static str, BTreeMap<Element, usize>>,
     owners: BTreeMap<VirtualServerId, ObjectKey>,
     globals: BTreeSet<Item>,
     marks: Marks,
     /// The Services that are waiting for a free firewall mark for `externalTrafficPolicy: Local`.
     unmarked: BTreeSet<ObjectKey>,
-    /// The allocator of affinity marks. The next field has the Services that are waiting for such a mark.
+    /// The allocator of the firewall marks for session affinity.
     sticky: Marks,
     without_affinity_marks: BTreeSet<ObjectKey>,
     /// The names of the schedulers that are missing from the kernel. Services that request one get the default scheduler.
@@ -166,7 +166,8 @@ impl Lowered {
         }
     }
 
-    /// Replaces the set of schedulers that are known to be missing from the kernel. Returns the Services that must be lowered again.
+    /// Replaces the set of schedulers that are known to be missing from the kernel. Returns the Services whose desired
+    /// state must be recomputed.
     pub fn set_lacking(&mut self, lacking: BTreeSet<&'static str>) -> BTreeSet<ObjectKey> {
         let before = std::mem::replace(&mut self.lacking, lacking);
         let changed: BTreeSet<&str> = before
@@ -234,7 +235,7 @@ impl Lowered {
         );
     }
 
-    /// Frees the previous agent's unclaimed firewall marks. Call this once every Service has been lowered.
+    /// Frees the previous agent's firewall marks that no Service port has reused. Call this once every Service's desired state is computed.
     pub fn adopted(&mut self) {
         self.marks.settled();
         self.sticky.settled();
@@ -298,7 +299,7 @@ impl Lowered {
         clock: Clock,
         touched: &mut Touched,
     ) {
-        // A port that lost its mark must not keep another port from finding its own.
+        // Compute the new desired state of all changed Services, including their firewall marks, before replacing any old state.
         let mut outputs = Vec::new();
         self.configured = configured;
         let schedulers = Schedulers {

@@ -1,4 +1,4 @@
-//! Lowers one Service's plan to local IPs, IPVS virtual servers and nftables elements.
+//! Translates one Service's plan to local IPs, IPVS virtual servers and nftables elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,14 +32,14 @@ pub use crate::compat::aliases::Lack;
 /// Everything that one Service needs in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoweredService {
-    // `addresses` and `servers` are public only for callers of earlier versions. Use the methods.
+    // The Service IPs that must be local on this node. Public only for API compatibility, like `servers`: use the methods instead.
     #[doc(hidden)]
     pub addresses: Box<[IpAddr]>,
     #[doc(hidden)]
     pub servers: Servers,
-    /// The Service's nftables elements, sorted, excluding the `vip` elements.
+    /// The Service's nftables elements, sorted, excluding those of the Service IP set `vip`.
     elements: Box<[Item]>,
-    /// Ports without a firewall mark because all are in use: number and protocol.
+    /// The number and protocol of the Service ports that need a firewall mark but have none, because all marks are in use.
     unmarked: Vec<(u16, Protocol)>,
     /// The scheduler that the Service requests, or `None` for the default.
     wanted: Option<Scheduler>,
@@ -115,7 +115,7 @@ impl LoweredService {
         self.wanted
     }
 
-    /// Ports without a firewall mark because all are in use: number and protocol.
+    /// The number and protocol of the Service ports that need a firewall mark but have none, because all marks are in use.
     pub fn unmarked(&self) -> &[(u16, Protocol)] {
         &self.unmarked
     }
@@ -172,7 +172,7 @@ impl LoweredService {
         self.elements = in_order(affinity.elements);
     }
 
-    /// The Service's nftables elements, excluding the `vip` elements.
+    /// The Service's nftables elements, excluding those of the Service IP set `vip`.
     pub fn elements(&self) -> &[Item] {
         &self.elements
     }
@@ -190,7 +190,7 @@ impl LoweredService {
         Some(&self.elements.get(at.ok()?)?.1)
     }
 
-    /// The Service's report, with `is_programmed` set to false.
+    /// The datapath's status for the Service, with `is_programmed` set to false.
     pub fn report(&self, key: &ObjectKey) -> ServiceReport {
         ServiceReport {
             is_programmed: false,
@@ -410,7 +410,8 @@ impl ServiceBuilder<'_> {
         if served.bind {
             self.addresses.push(key.0);
         } else if key.2 != Protocol::Sctp && NODE_PORTS.contains(&key.1) {
-            // The firewall rule that ferrolb suggests opens only the ports in the `nodeport` set.
+            // Count connections only for TCP and UDP NodePorts in the default range: the firewall rule that ferrolb suggests when counted
+            // connections are dropped opens no other ports.
             elements.push(nft::node_port(key));
         }
     }
@@ -429,10 +430,10 @@ fn real_servers(
         let (role, addr) = (backend.role(policy), targets.numbers.resolve(backend.addr));
         let mut real = ipvs::real(addr, role.weight?, backend.way);
         if !may_idle && backend.left_out && backend.keeps_flows && backend.ready {
-            // The `dh` scheduler could avoid a Suspect endpoint only by ending its connections.
+            // Keep using an endpoint on a Suspect node: the `dh` scheduler does not skip weight 0, and removal would end its connections.
             real.weight = 1;
         } else if role.is_affinity_only() {
-            // Weight 0 would end the affinities (`ip_vs_check_template`). A connection limit stops only the scheduler.
+            // Keep new clients away with a connection limit. Weight 0 would also end existing session affinities (`ip_vs_check_template`).
             real.weight = 1;
             real.is_limited = true;
         }

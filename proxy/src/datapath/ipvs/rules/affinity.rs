@@ -33,7 +33,7 @@ pub use crate::linux::nft::timeouts::remember;
 pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
 /// The mask of the bits that all values in `MARKS` share.
 const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
-/// The mark bits, above the endpoint's number, that identify a client's home: the Service IP that it first used. 0 means no home.
+/// The packet mark bits in which session affinity stores the ID of the Service IP that a client first used (its home). 0 means none.
 pub const HOME: u32 = 0xff00_0000;
 /// Matches a packet that has passed the affinity lookup in [`RECALL`] or [`RECALL_INSIDE`].
 const RECALLED: Statement = Masked(Priority, PREFIX, MARKS.start);
@@ -192,9 +192,10 @@ pub(crate) fn after_ipvs() -> [Rule; 2] {
 
 pub(crate) fn chains() -> impl Iterator<Item = Chain> {
     let before = || one("affinity, before IPVS", &[FIRST_PACKET, go(FIRST)]);
-    // Packets that IPVS forwards arrive here before any third-party chain sees their marks. Locally delivered ones reach the guard chains.
+    // Restore the packet mark that was overwritten for IPVS, before any third-party chain sees a packet that IPVS forwards. For locally
+    // delivered packets, the guard chains restore the mark.
     let after = after_ipvs().to_vec();
-    // The priority -99 is after all chains of type nat, which must not see the marks either.
+    // Session affinity marks packets in OUTPUT at priority -99, after all nat chains (-100), which must not see the temporary marks.
     let hooks = [
         base(RECALL_INPUT, HookPoint::Input, 95, false, before()),
         base(RECALL_OUTPUT, HookPoint::Output, -99, false, before()),
@@ -217,8 +218,8 @@ pub(crate) fn chains() -> impl Iterator<Item = Chain> {
         .chain(timeouts)
 }
 
-/// The chains before IPVS that mark a packet for an affinity server, unless the client uses its home (the Service IP that it first used). A
-/// mark with home bits matches no virtual server.
+/// The chains before IPVS that mark a returning client's packet for the fwmark server of its remembered endpoint. At the Service IP that
+/// the client first used, the mark matches no fwmark server, so IPVS persistence applies instead.
 fn recall() -> [Chain; 5] {
     let first = [
         one("for the server with all endpoints", &[INSIDE, ACCEPT]),
@@ -256,7 +257,8 @@ fn recall() -> [Chain; 5] {
     ]
 }
 
-/// Like `recall`, for the all-endpoints fwmark server of a Local policy. IPVS persistence is off there, so the rules pin every client.
+/// The session affinity chains for in-cluster clients with `externalTrafficPolicy: Local`. Their fwmark server has no IPVS persistence, so
+/// the rules pin every client to its endpoint.
 fn recall_inside() -> [Chain; 3] {
     let recall = [
         both("not marked by others", |k| {

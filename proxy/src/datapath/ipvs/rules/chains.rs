@@ -144,7 +144,8 @@ fn before_ipvs(w: &FamilySelectors) -> [Chain; 2] {
             &[VerdictMap(w.service, set::svc(f))],
         ),
     ];
-    // If kube-proxy handled a NodePort while ferrolb masquerades, kube-proxy's mark would stay on the packet and its tunnel packet.
+    // A no-op DNAT hides the connection from kube-proxy's NAT rules. Those would set a masquerade mark, which is never cleared if ferrolb
+    // masquerades first, and so would stay on the packet and its tunnel packet.
     let keep = vec![
         rule("count the connection", &[jump(count::reached(f))]),
         rule("skip hostPort and kube-proxy rules", &[DnatToSelf(f)]),
@@ -153,7 +154,7 @@ fn before_ipvs(w: &FamilySelectors) -> [Chain; 2] {
 }
 
 fn leftover() -> Chain {
-    // With kube-proxy, a node's own connections to a Service IP use that IP as their source, and some are still open after a takeover.
+    // Accept replies to Service IPs: under kube-proxy, a node's own connections had the Service IP as source, and some outlive a takeover.
     let own = rule("replies to this node", &[REPLY, ACCEPT]);
     let refusals = by_family(|w| {
         let vip = InSet(w.daddr, set::vip(w.family), true);
@@ -208,12 +209,14 @@ pub(super) fn base_chains() -> Vec<Chain> {
         ]
     });
     let keep_arriving = [vec![from_bridge()], keep.clone()].concat();
-    // IPVS has rewritten the destination to the endpoint by now. The `leftover` chain refuses an endpoint that is a Service IP.
+    // Count connections that IPVS delivers to a host-network endpoint as having passed the firewall. A destination that is a Service IP at
+    // this point is skipped, because the `leftover` chain refuses it.
     let delivered = SELECTORS.iter().map(|w| {
         let no_vip = InSet(w.daddr, set::vip(w.family), false);
         rule("endpoint on the host network", &[no_vip, jump(PASSED)])
     });
-    // Every verdict chain accepts established connections. Invalid and untracked packets are checked, because IPVS also forwards them.
+    // Established connections skip the per-Service checks, which would all accept them. Invalid and untracked packets are checked, because
+    // IPVS also forwards them.
     let mut before = vec![rule(
         "established or related",
         &[ESTABLISHED_OR_RELATED, ACCEPT],
@@ -221,7 +224,7 @@ pub(super) fn base_chains() -> Vec<Chain> {
     before
         .extend(Family::ALL.map(|f| rule("before IPVS", &[Statement::Family(f), go(service(f))])));
     let after = rule("after IPVS", &[go(LEFTOVER)]);
-    // An established packet for a Service IP is local, so `input_guard` still keeps it from the host's sockets.
+    // Accepting established packets in OUTPUT is safe: one for a Service IP loops back to INPUT, where `input_guard` protects host sockets.
     let leaving = vec![
         rule("established", &[ESTABLISHED, ACCEPT]),
         rule("handed back", &[UNTRACKED, SourceIsLocal(false), ACCEPT]),

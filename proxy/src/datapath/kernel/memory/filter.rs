@@ -152,7 +152,7 @@ impl<'a> Filter<'a> {
                 Statement::Masked(of, mask, bits) => {
                     load(view, of).is_some_and(|n| n & mask == bits)
                 }
-                // The in-memory kernel has only the hooks around IPVS, and no bridge.
+                // The simulated kernel does not implement these statements: it models only the hooks around IPVS, and no bridge.
                 Statement::Dnat(..)
                 | Statement::DestinationIsLocal(_)
                 | Statement::InputKind(_)

@@ -18,7 +18,7 @@ use crate::linux::nft::rule::{Family, HookPoint, Table};
 pub enum From {
     /// From the network or from a pod of this node, so it arrives at an interface.
     Wire,
-    /// Like `Wire`, at the named interface.
+    /// The packet arrives from the network or from a local pod, at the named interface.
     Interface(InterfaceName),
     /// From a process of this node.
     Node,
@@ -59,7 +59,7 @@ pub enum Outcome {
     Dropped,
     /// IPVS had no real server for the packet and sent its own ICMP error.
     RefusedByIpvs,
-    /// The flow's real server is gone: reset.
+    /// The connection was reset, because its IPVS real server has been removed.
     Expired,
     /// The packet reached the host's own network stack.
     Host,
@@ -127,7 +127,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// See [`super::Memory::send_marked`].
+    /// Sends a simulated packet through the netfilter hooks and IPVS. See [`super::Memory::send_marked`].
     pub(super) fn send(
         &mut self,
         packet: Packet,
@@ -242,7 +242,8 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// LOCAL_OUT from the start with the endpoint as destination, then POSTROUTING. NAT is decided once per flow.
+    /// Simulates a packet that IPVS forwards: all of LOCAL_OUT with the endpoint as destination, then POSTROUTING. NAT
+    /// is decided once per flow.
     fn out(
         &mut self,
         view: &mut View,

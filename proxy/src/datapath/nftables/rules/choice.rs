@@ -28,8 +28,8 @@ pub const DEFAULT_SLOTS: u32 = 4;
 pub const MAX_SLOTS: u32 = 32_768;
 /// The two sizes of a Maglev consistent hashing table. Both are primes.
 pub const HASH_SLOTS: [u32; 2] = [251, 4093];
-/// Random draws before falling back to the lower half of the endpoint slots. Over half are filled, so under one connection in 64 misses
-/// every draw.
+/// How often the rules draw a random index into an endpoint map before using the map's lower half, which has no gaps. Over half of the
+/// indexes have an endpoint, so fewer than one connection in 64 misses every draw.
 const MAX_DRAWS: usize = 6;
 
 static NAMES: LazyLock<BTreeMap<(View, Family, Slot), String>> = LazyLock::new(|| {

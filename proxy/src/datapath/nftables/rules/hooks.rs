@@ -57,7 +57,8 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
             .chain(attempts::chains(w, Vec::new()))
             .chain([untranslated(w)])
     };
-    // Pods on a LAN's bridge may send to a ClusterIP through another gateway, and no other node would serve those packets.
+    // Leave frames that only cross a bridge on their way to an external VIP to the VIP's owner. ClusterIPs are still translated here: pods
+    // on a LAN's bridge may send to them through another gateway, and no other node would serve those packets.
     let passing = by_family(|w, f| {
         one(
             "its owner serves it",
@@ -84,7 +85,8 @@ fn destination_hooks() -> [Chain; 4] {
         );
         choose(w, keep)
     });
-    // Refuse the node's own connections to unused ports here. In `input` they would have a conntrack entry, which survives the refusal.
+    // Refuse the node's own connections to unused ports of a Service IP in OUTPUT. In INPUT they would have a conntrack entry, which
+    // survives the refusal.
     let leaving = by_family(|w, _| {
         choose(
             w,
@@ -205,7 +207,7 @@ fn after_choice(w: &FamilySelectors) -> [Chain; 4] {
     let port = FromMap(Priority, w.original, set::sticky(f));
     let affinity = by_protocol("affinity", &[port, jump(count::CROWDED)]);
     let (everybody, outsiders) = (go(class::masq_all(f)), go(class::masq_off(f)));
-    // In this order, TCP passes no rule for another protocol.
+    // Group the SNAT rules by protocol, TCP first, so that a matching TCP packet is not tested against the UDP and SCTP rules.
     let by_server = PROTOCOLS.map(L4Proto).map(|protocol| {
         [
             rule(
