@@ -89,7 +89,7 @@ release: licences binaries ## Write the image, packages, manifests, charts and c
 test: ## Run the format check, lints, unit tests and namespace traffic tests; it ends with a summary
 	@hack/test quick
 
-test-more: ## Run the rest of CI: IPVS in a VM, and the tests with a control plane
+test-more: ## Run the rest of CI: the script linters, IPVS in a VM, and the tests with a control plane
 	@hack/test more
 
 test-all: ## Run test, test-more and the other suites in CONTRIBUTING.md; it takes hours
@@ -118,6 +118,9 @@ fmt-check: ## Check the formatting
 # With a folder of its own, it does not keep cargo from starting tests.
 lint: ## Run Clippy with warnings as errors
 	@nice cargo clippy --target-dir $(target)/clippy --workspace --all-targets --quiet -- -D warnings
+
+lint-scripts: ## Run ShellCheck, Ruff and mypy
+	@hack/lint
 
 docs: ## Build the API documentation with warnings as errors
 	@RUSTDOCFLAGS="-D warnings" cargo doc --target-dir $(target)/clippy --workspace --no-deps --document-private-items --quiet
