@@ -306,6 +306,11 @@ pub(crate) struct NodeArgs {
     #[arg(long, help_heading = TRAFFIC_HEADING)]
     pub(crate) no_hand_back: bool,
 
+    /// Do not protect open connections from `nft flush ruleset`. Use this if software on the node
+    /// runs `nft -j list tables` with nft 1.0.6, which can crash on the protected table
+    #[arg(long, help_heading = TRAFFIC_HEADING)]
+    pub(crate) no_flush_guard: bool,
+
     /// Do not count connections in conntrack. The agent then reports only connections lost on this
     /// node, and the nftables datapath has no Service traffic metrics
     #[arg(long, help_heading = TRAFFIC_HEADING)]

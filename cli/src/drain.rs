@@ -63,7 +63,7 @@ the last choice on layer 2 until `kubectl uncordon`.
 
 Exit codes: 0 done, 1 an error, 2 invalid arguments.";
 
-/// Which node.
+/// The arguments that select the node to drain or undrain.
 #[derive(Debug, Args)]
 pub(crate) struct NodeChoice {
     /// Name of a cluster node

@@ -72,6 +72,7 @@ fn config(args: &NodeArgs) -> AgentConfig {
         audit: args.audit,
         other_proxy: args.other_proxy_healthz.filter(|at| at.port() != 0),
         hand_back: !args.no_hand_back,
+        flush_guard: !args.no_flush_guard,
         accounting: !args.no_accounting,
         coexist: args.cluster.coexist,
         bgp_restart_time: args.bgp_restart_time,

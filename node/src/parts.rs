@@ -337,6 +337,9 @@ async fn proxy(
     if !args.accounting {
         proxy.disable_accounting();
     }
+    if !args.flush_guard {
+        proxy.disable_flush_guard();
+    }
     let can_steer = proxy.can_steer();
     let (batches, changes) = mpsc::channel(MAX_QUEUED_BATCHES);
     let (tell_programmed, programmed) = delta::channel();

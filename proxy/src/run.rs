@@ -35,6 +35,7 @@ pub struct Proxy {
     steering: Option<LinuxSteeringKernel>,
     linux: LinuxConfig,
     feed: PeerFeed,
+    flush_guard: bool,
 }
 
 impl Proxy {
@@ -50,6 +51,7 @@ impl Proxy {
             steering: steering.ok(),
             linux,
             feed: peer_channels(Peers::new()).1,
+            flush_guard: true,
         })
     }
 
@@ -57,6 +59,12 @@ impl Proxy {
     #[doc(hidden)]
     pub fn disable_accounting(&mut self) {
         self.kernel.disable_accounting();
+    }
+
+    /// Turns off the protection of open connections from `nft flush ruleset`. Internal.
+    #[doc(hidden)]
+    pub fn disable_flush_guard(&mut self) {
+        self.flush_guard = false;
     }
 
     /// Connects the proxy to the peer table, which has the other nodes' liveness. Internal.
@@ -86,7 +94,7 @@ impl Proxy {
                 Kind::Ipvs => {
                     let datapath =
                         Steered::new(Ipvs::new(*self.kernel, &config), self.steering, &config)
-                            .with_flush_guard()
+                            .with_flush_guard(self.flush_guard)
                             .with_probe_results(probes);
                     Box::pin(sync_loop::run_with_peers(
                         datapath, config, peers, changes, reporter, shutdown,
@@ -96,7 +104,7 @@ impl Proxy {
                 Kind::Nftables => {
                     let datapath =
                         Steered::new(Nftables::new(*self.kernel, &config), self.steering, &config)
-                            .with_flush_guard()
+                            .with_flush_guard(self.flush_guard)
                             .with_probe_results(probes);
                     Box::pin(sync_loop::run_with_peers(
                         datapath, config, peers, changes, reporter, shutdown,

@@ -74,10 +74,15 @@ fn check_site(site: &mut Site, expected: &[&str]) {
         !is_unsafe_with_flush_guard(release, arguments)
     });
     site.nodes[0].drop_agent();
+    site.setup.extra.push("--no-flush-guard".into());
+    site.nodes[0].start_agent(&site.setup);
+    site.settled();
     check_listings(node, is_unsafe_with_flush_guard);
+    let tables = node.sh(&nft("trixie"), &["list tables"]);
+    assert!(!tables.contains(FLUSH_GUARD), "{tables}");
 }
 
-/// Whether any owned table can break this listing, through a use-after-free in nft 1.0.6. The flush guard's table ends with the agent.
+/// Whether any owned table can break this listing, through a use-after-free in nft 1.0.6.
 fn is_unsafe_with_flush_guard(release: &str, arguments: &[&str]) -> bool {
     release == "bookworm" && matches!(arguments, ["--json", .., "tables"])
 }

@@ -57,7 +57,7 @@ pub(crate) struct StatusArgs {
     pub(crate) output: Output,
 }
 
-/// Which node or cluster is asked.
+/// The arguments that select the node or cluster to query.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
     /// The agent's Unix socket

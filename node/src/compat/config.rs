@@ -196,6 +196,7 @@ impl Config {
             audit: self.audit,
             other_proxy: self.other_proxy,
             hand_back: !options.no_hand_back,
+            flush_guard: true,
             accounting: !options.no_accounting,
             coexist: options.coexist,
             bgp_restart_time: options.bgp_restart_time.unwrap_or(DEFAULT_RESTART_TIME),

@@ -94,6 +94,8 @@ pub struct AgentConfig {
     pub other_proxy: Option<SocketAddr>,
     /// Forward TCP segments of unknown connections to the previous owners of their VIP.
     pub hand_back: bool,
+    /// Protect open connections from `nft flush ruleset`.
+    pub flush_guard: bool,
     /// Count connections in conntrack.
     pub accounting: bool,
     /// In a cluster, stay on standby wherever MetalLB or another proxy is running.

@@ -81,9 +81,9 @@ impl<D: Datapath> Steered<D> {
         }
     }
 
-    /// Enables the flush guard after the first full sync. The guard protects open connections from `nft flush ruleset`.
-    pub(crate) fn with_flush_guard(mut self) -> Self {
-        self.wants_flush_guard = true;
+    /// Sets whether the flush guard starts after the first full sync. The guard protects open connections from `nft flush ruleset`.
+    pub(crate) fn with_flush_guard(mut self, is_enabled: bool) -> Self {
+        self.wants_flush_guard = is_enabled;
         self
     }
 
