@@ -111,7 +111,7 @@ fn main() {
             let lost = json!({"before": before, "terminating": terminating, "exited": exited});
             println!(
                 "{}",
-                json!({"datapath": Datapath::current().name(), "pods": pods, "sent": sent, "lost": lost})
+                json!({"datapath": Datapath::current().name(), "pods": pods, "round": round, "rate": rate, "sent": sent, "lost": lost})
             );
         }
     }

@@ -6,11 +6,11 @@
 //! `FERROLB_SERVICES` more Services have the same endpoints. Afterwards agents fail while their nodes go on, and the processors are
 //! overloaded for `FERROLB_OVERLOAD` seconds. Neither may cost a connection or an endpoint. At last, `FERROLB_PEER_DEATHS` nodes die
 //! under MetalLB and kube-proxy. `FERROLB_FORWARDING` is `nat` or `direct`, and `FERROLB_PORTS` is `reused` or `fresh`.
-//! `FERROLB_FAULTS=0` leaves out the failing agents and the overload.
+//! `FERROLB_FAULTS=0` leaves out the failing agents and the overload. `FERROLB_BUSY=1` overloads the CPUs during each node failure.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_tests::attempts::{Attempts, Ports, Transport};
@@ -186,12 +186,17 @@ fn main() {
         setting("FERROLB_DEATHS", 30),
         setting("FERROLB_SERVICES", 0),
     );
+    let is_overloaded = setting("FERROLB_BUSY", 0) > 0;
     let mut bench = Bench::start(services);
     let mut times = Vec::new();
     for (round, death) in DEATHS.into_iter().cycle().take(deaths).enumerate() {
         let announces = round / DEATHS.len() % 2 == 1;
         bench.announce_from(if announces { VICTIM } else { 0 });
-        let [tcp, udp] = bench.dies(death);
+        let [tcp, udp] = if is_overloaded {
+            overloaded(|| bench.dies(death))
+        } else {
+            bench.dies(death)
+        };
         let role = if announces {
             "the announcer"
         } else {
@@ -207,7 +212,7 @@ fn main() {
             "until the last failed connection, with {services} more Services: median {median} ms, longest of {deaths} {longest} ms"
         );
         record(
-            json!({ "forwarding": bench.site.forwarding, "services": services, "deaths_ms": times }),
+            json!({ "forwarding": bench.site.forwarding, "services": services, "overloaded": is_overloaded, "deaths_ms": times }),
         );
     }
     if setting("FERROLB_FAULTS", 1) > 0 {
@@ -249,19 +254,20 @@ fn faults(bench: &mut Bench) {
     let seconds = setting("FERROLB_OVERLOAD", 20);
     bench.survives(
         &format!("two busy threads for each processor for {seconds} s"),
-        |_| {
-            let is_busy = AtomicBool::new(true);
-            std::thread::scope(|scope| {
-                for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
-                    scope.spawn(|| {
-                        while is_busy.load(Ordering::Relaxed) {
-                            std::hint::spin_loop();
-                        }
-                    });
-                }
-                std::thread::sleep(Duration::from_secs(seconds as u64));
-                is_busy.store(false, Ordering::Relaxed);
-            });
-        },
+        |_| overloaded(|| std::thread::sleep(Duration::from_secs(seconds as u64))),
     );
+}
+
+/// Runs `work` alongside two busy threads per CPU.
+fn overloaded<T>(work: impl FnOnce() -> T) -> T {
+    let running = Arc::new(());
+    for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
+        let running = Arc::downgrade(&running);
+        std::thread::spawn(move || {
+            while running.strong_count() > 0 {
+                std::hint::spin_loop();
+            }
+        });
+    }
+    work()
 }
