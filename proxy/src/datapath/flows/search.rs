@@ -34,7 +34,9 @@ pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut reque
             let mut draining = Vec::new();
             let ended = flows.end(Filter::To(protocol, &search.servers), |entry| {
                 let stale = lock(stale);
-                if entry.expires > DNS_IDLE_SECONDS && stale.is_draining(protocol, &entry.flow) {
+                // An unanswered flow is not idle: its query may be waiting for an upstream server.
+                let may_expire = entry.flow.is_answered && entry.expires > DNS_IDLE_SECONDS;
+                if may_expire && stale.is_draining(protocol, &entry.flow) {
                     draining.push(entry.identity());
                 }
                 stale.contains(protocol, &entry.flow)
