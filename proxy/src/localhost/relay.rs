@@ -107,8 +107,6 @@ async fn accept(socket: Weak<TcpListener>, target: SocketAddr, connections: Arc<
         tokio::spawn(async move {
             if let Err(error) = relay(&mut client, target).await {
                 tracing::debug!(%target, %error, "a connection to a NodePort on localhost failed");
-                // A reset keeps the client from mistaking a truncated response for a complete one.
-                _ = client.set_zero_linger();
             }
             drop(permit);
         });
@@ -116,14 +114,24 @@ async fn accept(socket: Weak<TcpListener>, target: SocketAddr, connections: Arc<
 }
 
 async fn relay(client: &mut TcpStream, target: SocketAddr) -> io::Result<()> {
+    set_reset_on_close(client, true)?;
     let mut server = TcpStream::connect(target).await?;
+    set_reset_on_close(&server, true)?;
     for stream in [&*client, &server] {
         stream.set_nodelay(true)?;
         // Keepalives end a half-closed connection whose other end is gone.
         setsockopt(stream, sockopt::KeepAlive, &true)?;
     }
-    let copied = tokio::io::copy_bidirectional(client, &mut server).await;
-    copied
-        .map(drop)
-        .inspect_err(|_| _ = server.set_zero_linger())
+    tokio::io::copy_bidirectional(client, &mut server).await?;
+    set_reset_on_close(client, false)?;
+    set_reset_on_close(&server, false)
+}
+
+/// Sets whether closing the socket sends a TCP reset. After an error or the agent's exit, a FIN would make a truncated stream look complete.
+fn set_reset_on_close(stream: &TcpStream, is_on: bool) -> io::Result<()> {
+    let linger = nix::libc::linger {
+        l_onoff: is_on.into(),
+        l_linger: 0,
+    };
+    Ok(setsockopt(stream, sockopt::Linger, &linger)?)
 }

@@ -193,4 +193,13 @@ fn a_localhost_node_port_relays_bulk_data_a_half_close_and_a_reset() {
         client.read(&mut [0]).unwrap_err().kind(),
         ErrorKind::ConnectionReset
     );
+
+    let (mut client, mut server) = connect();
+    client.write_all(&[1]).unwrap();
+    server.read_exact(&mut [0]).unwrap();
+    solo.node.drop_agent();
+    for mut stream in [client, server] {
+        let error = stream.read(&mut [0]).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+    }
 }
