@@ -4,6 +4,7 @@
 //! NAT delivers the traffic of an ExternalIP. Connections survive when the node drops out of the status.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_api::change::Change;
@@ -71,10 +72,42 @@ impl OwnIps {
 
 /// The IPs on which `node` serves the Service.
 fn own_ips(node: &Node, service: &Service, node_ips: &NodeIps) -> Vec<IngressAddress> {
-    let own = BTreeSet::from_iter(node.internal_ips.iter().chain(&node.external_ips).copied());
-    let serves = node_ips.is_served_on(node, service) || service.vips().any(|ip| own.contains(&ip));
+    let is_selected = node_ips.is_served_on(node, service);
+    let is_offered = |ip: &&IpAddr| is_selected || service.vips().any(|vip| vip == **ip);
+    // An ExternalIP may be public, so another controller's Service is exposed there only if its status says so.
+    let mut own = BTreeSet::from_iter(node.external_ips.iter().filter(is_offered));
+    if !own.is_empty() || node.internal_ips.iter().any(|ip| is_offered(&ip)) {
+        own.extend(&node.internal_ips);
+    }
     own.into_iter()
-        .filter(|ip| serves && service.has_family(Family::of(*ip)))
-        .map(|ip| IngressAddress { ip, vip: true })
+        .filter(|ip| service.has_family(Family::of(**ip)))
+        .map(|&ip| IngressAddress { ip, vip: true })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ferrolb_api::view::service::ServiceDefinition;
+
+    use super::*;
+
+    #[test]
+    fn a_foreign_status_opens_an_external_ip_only_if_it_lists_that_ip() {
+        let [internal, external, other] = [1, 2, 3].map(|n| IpAddr::from([192, 0, 2, n]));
+        let node = Node {
+            internal_ips: vec![internal],
+            external_ips: vec![external],
+            ..Node::default()
+        };
+        let served = |ip| {
+            let mut service = Service::from(ServiceDefinition::default());
+            service.cluster_ips = [IpAddr::from([10, 96, 0, 1])].into_iter().collect();
+            service.ingress = vec![IngressAddress { ip, vip: true }];
+            let all = own_ips(&node, &service, &NodeIps::default());
+            Vec::from_iter(all.iter().map(|address| address.ip))
+        };
+        assert_eq!(served(internal), [internal]);
+        assert_eq!(served(external), [internal, external]);
+        assert!(served(other).is_empty());
+    }
 }
