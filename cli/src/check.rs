@@ -115,7 +115,7 @@ async fn cluster(args: &CheckArgs) -> Result<Vec<CheckStep>, Error> {
 }
 
 async fn machine(args: &CheckArgs) -> Vec<CheckStep> {
-    // Check for the default agent socket first: if it is missing, no agent runs, and the error of `status::node` might wrongly suggest
+    // If the default agent socket is missing, report that no agent runs. The error from `status::node` might wrongly suggest
     // `ferrolb control-plane`.
     let path = args.target.socket.clone();
     let asked = match path.symlink_metadata() {
@@ -205,7 +205,7 @@ pub(crate) async fn host(proxy: Proxy) -> (Vec<CheckStep>, Option<ProxyChoice>) 
     (steps, choice)
 }
 
-/// Converts a kernel query's result to a line of `ferrolb check`. A missing Linux capability is no fault here: it has its own check.
+/// Converts a kernel query's result to a `ferrolb check` step. A missing Linux capability is not a fault here: another step reports it.
 fn of_kernel<T>(title: &'static str, result: Result<T, &KernelError>) -> CheckStep {
     let (mark, says) = match result {
         Ok(_) => (Mark::Good, String::new()),
@@ -238,7 +238,8 @@ fn check_capabilities(ours: bool) -> CheckStep {
     step(title, Mark::Fault, (!lacks.is_empty()).then_some(says))
 }
 
-/// Checks that an agent's ports are free, or used by the agent. `agent`: the result of checking the local agent, if there is one.
+/// Checks that the ports that an agent needs are free, unless an agent already runs here. `ours`: ferrolb is the service proxy. `agent`:
+/// the result of checking the local agent, if there is one.
 fn ports(ours: bool, agent: Option<Mark>) -> CheckStep {
     let title = "the ports of a node are free";
     if agent.is_some_and(|mark| mark != Mark::Unknown) {

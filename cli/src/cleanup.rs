@@ -83,7 +83,7 @@ pub(crate) fn main(args: &CleanupArgs) -> Result<(), Error> {
     Ok(())
 }
 
-/// For each kind of kernel object, the line that reports its removal and how many exist. See [`count_kernel_objects`].
+/// For each kind of ferrolb's kernel objects: the message to print after removing them, and their current count.
 type Inventory = Result<Vec<(String, usize)>, Error>;
 
 async fn read_inventory(config: &LinuxConfig) -> Inventory {

@@ -245,7 +245,7 @@ async fn start(args: &ControllerArgs) -> Result<(), Error> {
             writer: &writer,
             term: term.clone(),
         };
-        // The task that polls for objects in the wrong namespace stops when `unused` is dropped, at the end of the leadership term.
+        // Poll for configuration objects in the wrong namespace. The task stops when leadership ends, which drops the receiver `unused`.
         let (tell, unused) = watch::channel(Vec::new());
         let (client, namespace) = (&connection.client, &args.cluster.namespace);
         tokio::spawn(unused::follow(client.clone(), namespace.clone(), tell));

@@ -110,7 +110,7 @@ pub(crate) fn main(args: &ExplainArgs) -> Result<(), Error> {
     if args.output == Output::Table {
         // Hide the TCP idle timeout in the default output: every Service has one, so it rarely explains a fault.
         explanation.steps.retain(|step| step.title != titles::IDLE);
-        // IP forwarding may be off on purpose, so its step is shown only if connections are lost.
+        // IP forwarding may be off on purpose, so warn about it only if the Service loses connections.
         let steps = &mut explanation.steps;
         let has_loss = steps.iter().any(|step| step.title == titles::SUCCEED);
         steps.retain(|step| has_loss || step.title != titles::FORWARDS);
@@ -239,7 +239,7 @@ fn find<'a>(
     })
 }
 
-/// Why a Service cannot be explained: it does not exist, or is in unreadable input.
+/// The error message for an unknown Service. Suggests a similar name from `names`, or unreadable input that may define the Service.
 fn not_found_message(service: &str, names: &[String], problems: &[Problem]) -> String {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let asked = quoted(service);

@@ -58,7 +58,7 @@ pub(crate) struct ReplyPath {
     pub(crate) finding: String,
     /// Commands that route replies out of the ingress interface. `None` if there is no fix to suggest.
     pub(crate) cure: Option<String>,
-    /// Strict `rp_filter` would check requests after DNAT, and find a return route through another LAN.
+    /// Whether strict `rp_filter` would drop client requests, because its check after DNAT finds a return route through another LAN.
     pub(crate) fails_strict_rp_filter: bool,
 }
 

@@ -171,7 +171,7 @@ fn report(batch: Batch, mut notes: Vec<Problem>) -> Report {
     }
 }
 
-/// Placeholders for the cluster's ranges of ClusterIPs. The allocator gives a Service no external address before it has a ClusterIP.
+/// Placeholder Service CIDRs for offline validation, because the allocator assigns a VIP only to a Service that has a ClusterIP.
 const SERVICE_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/108"];
 
 /// Runs the allocator and returns the Service requests that it refuses, except those that are already `known` or that depend on facts only

@@ -92,7 +92,7 @@ pub trait Authority {
     /// Handles expired timers.
     fn tick(&mut self, now: Instant) -> Effects;
 
-    /// The uid of this node's Node object, if an API server gave it one.
+    /// The UID of this node's Node object. `None` if the UID is unknown, as without an API server.
     fn node_uid(&self) -> Option<&str> {
         None
     }

@@ -17,7 +17,8 @@ use crate::agreement::machine::View;
 /// How long an IP conflict is remembered after the IP was last probed.
 const OWNER_TTL: Duration = Duration::from_secs(600);
 
-/// How long an IP conflict must last before it is reported: members that do not know each other yet briefly mistake each other for hosts.
+/// How long an IP conflict must last before it is reported. Until two agents discover each other, each may mistake the other for a
+/// conflicting LAN host.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// How long a LAN host must have used a VIP before this node's proxy stops serving it. Stopping breaks the connections through this node,
 /// and the host may be a node on which another load balancer is about to release the VIP.
@@ -26,8 +27,8 @@ const YIELD_TO_HOST_DELAY: Duration = Duration::from_secs(30);
 /// The LAN IPs that are in use by something other than a Service, with their owners.
 #[derive(Debug, Default)]
 pub(crate) struct LanOwners {
-    /// The IP conflicts that the speaker detected. Only [`MAX_REPORTED_ADDRESSES`] addresses are remembered: a host that answers for every
-    /// address must not send Services through a whole pool.
+    /// The IP conflicts that the speaker detected. Capped at [`MAX_REPORTED_ADDRESSES`]: otherwise a host that answers ARP for every IP
+    /// would make Services move through every IP of a pool.
     observations: BTreeMap<IpAddr, Observation>,
     /// The IPs that are unavailable according to the node's interfaces and routes.
     reserved: Arc<Reserved>,
@@ -46,7 +47,7 @@ pub(crate) struct LanOwners {
 struct Observation {
     owner: Owner,
     first: Instant,
-    /// When the IP stopped being probed. `None` while the speaker still detects the conflict.
+    /// When the speaker stopped probing the conflicting IP. `None` while the speaker still detects the conflict.
     last: Option<Instant>,
 }
 
@@ -80,7 +81,7 @@ impl LanOwners {
                         observation.owner.clone_from(owner);
                     }
                 }
-                // The conflict is over: a member announces the VIP, or may do so.
+                // Forget the IP conflict: the speaker no longer detects it, and a ferrolb node owns the VIP.
                 Some((None, true)) => {
                     self.observations.remove(ip);
                 }

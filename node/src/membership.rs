@@ -214,7 +214,7 @@ impl Followed {
 
     fn slice(&mut self, slice: &EndpointSlice, me: &str) {
         if self.service.as_ref() != Some(&slice.service) {
-            // The EndpointSlice may have belonged to the agents' Service before its label changed.
+            // Forget an EndpointSlice of another Service: before its label changed, it may have belonged to the agents' headless Service.
             self.slices.remove(&slice.key);
             return;
         }

@@ -142,7 +142,7 @@ impl Observed {
         self.warn_of_pools(&before);
     }
 
-    /// The pool problems. Suppressed while MetalLB handles all Services, because their VIPs would look like conflicts.
+    /// The problems with IP pools. Empty while ferrolb leaves all Services to MetalLB, whose VIPs would look like conflicts with the pools.
     fn pool_problems(&self) -> &[Problem] {
         match self.state.settings().class.as_deref() {
             Some(NO_CLASS) => &[],
@@ -187,7 +187,8 @@ impl Observed {
         let mut dirty = self.state.take_dirty();
         for (key, gave) in before {
             let given = self.status_assignment(&key);
-            // Keep the predicted IP assignment until the Service's status has a VIP.
+            // If the Service's status has no VIP and had none before, keep this node's prediction of the IP that the controller will
+            // assign.
             if given.is_some() || gave {
                 for other in self.allocator.observe(&key, given) {
                     if self.status_assignment(&other).is_none()

@@ -22,7 +22,7 @@ use crate::config::{AgentConfig, ProxyMode};
 
 /// The interval and timeout of the other proxy's health checks.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The health check interval for a proxy that has never responded, used once it has been silent for two such intervals.
+/// The slower health check interval for another service proxy that has never responded. Applies after twice this duration.
 const ABSENT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many consecutive 503 responses mark the other proxy as unhealthy. One is enough if it has never been healthy.
 const FAILURE_THRESHOLD: u32 = 3;
@@ -182,8 +182,8 @@ pub(crate) async fn is_kube_proxy(healthz: Option<SocketAddr>) -> bool {
     matches!(answer, Ok(Ok(answer)) if answer.status() == 200)
 }
 
-/// Checks the other proxy's `/healthz` once. With `has_own_rules`, a healthy result leads to the removal of ferrolb's rules, so this also
-/// verifies that kube-proxy's rules contain Services.
+/// Checks the `/healthz` of another service proxy, such as kube-proxy, once. If ferrolb's rules are in the kernel (`has_own_rules`), also
+/// verifies that kube-proxy has programmed Services, because a healthy result makes the agent remove ferrolb's rules.
 pub(crate) async fn health(at: SocketAddr, has_own_rules: bool) -> Health {
     let answer = tokio::time::timeout(HEALTH_TIMEOUT, async {
         let answer = get(at, "/healthz", MAX_ANSWER_BYTES).await.ok()?;

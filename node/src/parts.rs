@@ -83,7 +83,7 @@ pub(crate) struct SpeakerPart {
 
 /// Handles to the agent's running components.
 pub(crate) struct Parts {
-    /// `None` if another proxy serves the traffic.
+    /// The handle to ferrolb's service proxy. `None` if another proxy serves the traffic.
     pub(crate) proxy: Option<ProxyPart>,
     pub(crate) speaker: SpeakerPart,
     pub(crate) bgp: BgpPart,
@@ -194,8 +194,8 @@ pub(crate) async fn start(
     settings.pace = args.pace;
     settings.arp_limit = args.arp_limit;
     if args.proxy == ProxyMode::None {
-        // With `--proxy none`, nothing answers ARP or NDP for this node's VIPs while the agent restarts, so fail over as fast as for a dead
-        // node. Subtract one heartbeat interval for a crash, which the other members notice up to that much later.
+        // With `--proxy none`, nothing answers ARP or NDP for this node's VIPs while the agent restarts, so cut the restart grace period to
+        // the dead-node timeout. After a crash it is one heartbeat interval shorter, because other nodes notice a crash that much later.
         let timers = &mut settings.timers;
         timers.crash_hold = timers.declare.saturating_sub(timers.heartbeat);
         timers.hold = timers.declare;

@@ -154,7 +154,7 @@ pub(crate) async fn run<A: Authority>(
             end = node.authority.disk() => node.step(|authority, now| authority.wrote(end, now)),
             () = &mut tick => {
                 node.tick(Instant::now());
-                // After a slow tick, the next one must not follow at once.
+                // Schedule the next tick from now, so that a slow tick is not followed by another one immediately.
                 tick.as_mut().reset(tokio::time::Instant::now() + node.tick_interval());
             }
         }

@@ -142,7 +142,7 @@ fn problem(node: &str, word: &str, text: impl Into<String>) -> Problem {
     Problem::new(node, Cause::reported(word, text))
 }
 
-/// The problem of an agent that reaches the API server only through its own rules, which a reboot removes.
+/// The problem to report if the agent reaches the API server only through ferrolb's own ClusterIP rules, which a reboot removes.
 pub(crate) fn no_server(node: &str) -> Problem {
     let text = "after a reboot this node will have no service proxy, because ferrolb reaches the API server through its own rules: set the \
                 chart's value `server` (--server) to the API server's own address";
@@ -155,7 +155,8 @@ pub(crate) fn is_about_kube_proxy(problem: &Problem) -> bool {
     matches!(&problem.cause, Cause::Reported { problem, .. } if all.contains(&problem.as_str()))
 }
 
-/// Logs kube-proxy's rules on a node whose only proxy should be ferrolb. `removes_leftovers`: the user need not act on old rules.
+/// Logs a running kube-proxy or its leftover rules, on a node whose only proxy should be ferrolb. `removes_leftovers`: the agent removes
+/// leftover rules itself, so they are not logged.
 pub(crate) async fn log_kube_proxy(mut proxy: watch::Receiver<Snapshot>, removes_leftovers: bool) {
     let mut last = None;
     proxy.mark_changed();

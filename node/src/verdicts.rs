@@ -56,8 +56,8 @@ fn read(state: &Path) -> (Verdicts, Peers) {
         FILES.map(|file| remembered::read(&state.join(file)));
     let suspects: Option<BTreeSet<String>> = remembered::read(&state.join(SUSPECTS_FILE));
     if suspects.is_none() {
-        // `stored.pods` lists the nodes whose pods answer pings, but version 0.2.0 also counted TCP replies. So drop its entries for
-        // reachable nodes; the first ping reply restores each entry.
+        // `stored.pods` should list the nodes whose pods answer pings, but version 0.2.0, which wrote this state, also counted TCP replies.
+        // So drop the entries of reachable nodes; a node's first ping reply restores its entry.
         stored
             .pods
             .retain(|node, _| stored.unreachable.contains_key(node));

@@ -38,7 +38,7 @@ pub(super) async fn check(node: Option<&NodeStatus>, planned: Option<Kind>) -> C
     let (mut warned, mut warnings) = (BTreeSet::new(), Vec::new());
     for (address, links) in arrivals {
         let Some(link) = links.first() else { continue };
-        // One fix covers a whole subnet, so warn once per subnet.
+        // Warn about asymmetric routing once per interface and subnet, because one routing fix covers all IPs in the subnet.
         let place = (link.index, subnet(&host, link, address));
         if warned.contains(&place) {
             continue;

@@ -24,12 +24,12 @@ const MAX_TEXT_CHARS: usize = 1000;
 pub(super) struct Answer {
     pub(super) node: String,
     pub(super) mark: Mark,
-    /// The node's fault, or why its state is unknown. Nodes with the same cause have the same text.
+    /// A message with the node's fault, or with why its state is unknown. Nodes with the same cause have the same message.
     pub(super) says: String,
     /// The underlying error message, from the agent, the kubelet or the API server.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) error: String,
-    /// The node's role in announcing the Service, as a sentence without a subject.
+    /// The node's role in announcing the Service's VIPs, as a sentence without the leading "this node".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) election: String,
     /// The results of the checks that only the node itself can run.
@@ -176,7 +176,7 @@ pub(super) fn read(node: &str, output: &Output) -> Result<Answer, QueryError> {
     let steps = || told.steps.iter();
     let kernel = steps().find(|step| step.title == IN_KERNEL);
     let kernel = kernel.ok_or(QueryError::Unreadable)?;
-    // A node's proxy reports problems with its own kernel, firewall or ports.
+    // Pick a problem from the node's service proxy, because those problems concern the node's own kernel, firewall or ports.
     let problem = told.around.iter().find(|problem| problem.origin == "proxy");
     let problem = problem.map(|problem| problem.message.as_str());
     // A fault in an earlier diagnostic step, such as a missing VIP, also means that the Service is not programmed in the kernel.

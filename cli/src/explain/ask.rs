@@ -44,7 +44,7 @@ struct Agent {
     terminating: bool,
 }
 
-/// Runs a command on every node. `agents`: the headless Service over the agents' pods.
+/// Runs `command` in every agent pod, and parses the `ferrolb explain` output. `agents`: the headless Service that selects those pods.
 pub(super) async fn all(
     client: &Client,
     agents: &ObjectKey,
@@ -74,7 +74,7 @@ pub(super) async fn all(
         }
         match running.join_next().await {
             Some(Ok(Ok(answer))) => answers.push(answer),
-            // A user who may not exec into one agent pod may not exec into the others.
+            // Abort at the first RBAC denial of `pods/exec`, because exec would be denied for the other agent pods too.
             Some(Ok(Err((_, why @ QueryError::Forbidden { .. })))) => return Err(why),
             Some(Ok(Err((node, why)))) => answers.push(why.of(&node)),
             Some(Err(error)) => tracing::debug!("a node query ended early: {error}"),

@@ -217,8 +217,8 @@ pub(super) fn explain(
     }
 }
 
-/// Whether `service` may have a denied IP request that its status does not show. A pending Service shows only its first fault, and denials
-/// may be unknown if the Leases could not be listed.
+/// Whether a request in the Service's spec may have been refused without its status showing that. A pending Service shows only its first
+/// fault, and refusals reported in Leases are unknown if the Leases could not be listed.
 fn may_hide_refusal(service: &ServiceStatus, problems: &[Problem]) -> bool {
     let lacks_leases = |problem: &Problem| problem.consequence == Consequence::UnknownAgents;
     service.state == ServiceState::Pending || problems.iter().any(lacks_leases)

@@ -23,7 +23,7 @@ const SOURCE_RANGES_TITLE: &str = "it admits the client";
 /// The results of a check that did not pass, the worst first. When several IPs or nodes are checked, the worst result is shown.
 const NON_PASSING_MARKS: [Mark; 3] = [Mark::Fault, Mark::Warning, Mark::Unknown];
 
-/// Prepends the source range check for `client` to the routing steps in `ways`. Pure.
+/// The `ferrolb explain` steps for `client`: the `loadBalancerSourceRanges` check, followed by the routing checks in `ways`. Pure.
 pub(super) fn steps(
     service: &ServiceStatus,
     client: Option<IpAddr>,
@@ -36,7 +36,7 @@ pub(super) fn steps(
     if service.addresses.iter().any(|a| Family::of(a.ip) == family) {
         return [vec![admitted(&service.source_ranges, client)], ways].concat();
     }
-    // Source ranges do not limit externalIPs.
+    // `loadBalancerSourceRanges` does not apply to externalIPs.
     if service
         .external_ips
         .iter()

@@ -19,7 +19,7 @@ pub(super) fn applies(service: &ServiceStatus) -> bool {
         .any(|a| a.bgp.is_none() || a.barred != Some(Reason::NoAdvertisement))
 }
 
-/// Describes one node's role in electing the VIP's owner. Never a fault, because the announcement step reports that fault.
+/// The `ferrolb explain` step with one node's role in the VIP owner election. Never a fault: another step reports an unannounced VIP.
 pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> CheckStep {
     let part = |address: &AddressStatus| {
         let ip = address.ip;

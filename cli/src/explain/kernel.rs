@@ -41,7 +41,7 @@ pub(super) fn of_node(proxy: &str, problems: &[Problem]) -> CheckStep {
     CheckStep { title, mark, says }
 }
 
-/// The node's firewall warning, if the node announces one of the Service's VIPs. Clients arrive only at the announcing node.
+/// The node's warning about suspected firewall drops, if the node announces one of the Service's VIPs and so receives its traffic.
 pub(super) fn firewall<'a>(status: &'a NodeStatus, service: &ServiceStatus) -> Option<&'a String> {
     let all = service.addresses.iter();
     let mut own = all.filter(|a| a.node.as_deref() == Some(&status.node));

@@ -27,7 +27,8 @@ pub(super) fn of_node(status: &NodeStatus, service: &ServiceStatus) -> Option<Ch
     })
 }
 
-/// The connection losses on each node, faults first. For a node that could not be queried, uses the `problems` from its Lease. Pure.
+/// The `ferrolb explain` steps about each node's failed connections to `service`, faults first. For a node that could not be queried, uses
+/// the `problems` that its agent published in its Lease. Pure.
 pub(super) fn of_cluster(
     answers: &[Answer],
     problems: &[Problem],

@@ -23,7 +23,8 @@ pub(super) async fn of_node(service: &ServiceStatus, client: Option<IpAddr>) -> 
     Some(step(SUBNET, Mark::Warning, Some(says)))
 }
 
-/// The warning if a VIP's announcement does not fit its subnet. `subnet`: this node's subnet that contains the VIP. Pure.
+/// A warning if the VIP is announced on layer 2 outside this node's subnets, or only by BGP inside one. `subnet`: this node's subnet that
+/// contains the VIP. Pure.
 fn warning(
     address: &AddressStatus,
     subnet: Option<IpNet>,

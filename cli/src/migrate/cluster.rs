@@ -328,7 +328,8 @@ impl<'a> Cluster<'a> {
                 object.map_err(|error| refusal(&error, &format!("get {before}")).to_string())?;
             let now = workload::read(before.kind, &object)
                 .ok_or(format!("{before} runs a different binary now"))?;
-            // Do not wait for DaemonSet pods on nodes that seem down because their agent is silent, unless the agents are uninstalled.
+            // Tolerate one unready DaemonSet pod for each unresponsive ferrolb agent, because that agent's node is probably down. After an
+            // uninstall no agent responds, so tolerate none.
             let excused = if now.kind == "DaemonSet" && self.has_agents {
                 self.absent.len() as u64
             } else {

@@ -170,7 +170,7 @@ fn change(workload: &Workload, annotations: Value, spec: Value) -> Change {
     }
 }
 
-/// The value of a label or an annotation in a patch. `None` removes it.
+/// The patch value for a boolean label or annotation: `"true"` to set the key, or `None` to remove it.
 fn flag(is_set: bool) -> Option<&'static str> {
     is_set.then_some("true")
 }
@@ -213,7 +213,8 @@ fn remove_emptied(patch: &mut Value) {
     }
 }
 
-/// Lets a DaemonSet run only on the Nodes with `label`. During a migration, `OnDelete` keeps the remaining pods from restarting.
+/// The patch that limits a DaemonSet to the Nodes with `label`. During a migration, the update strategy `OnDelete` keeps the pods on those
+/// Nodes from restarting.
 fn restrict(set: &Workload, label: &str, is_migrating: bool) -> Change {
     let mut strategy = original_strategy(set);
     let saved = is_migrating.then(|| strategy.to_string());
@@ -295,7 +296,7 @@ fn by_node(
     steps
 }
 
-/// Lets MetalLB's speakers run on all nodes. `is_shared`: ferrolb announces alongside them.
+/// The patches that let MetalLB's speaker DaemonSets run on all nodes. `is_shared`: ferrolb announces VIPs alongside MetalLB.
 fn run_speakers(sets: &[Workload], is_shared: bool) -> Vec<Change> {
     sets.iter()
         .map(|set| restore(set, SPEAKER_LABEL, is_shared))
@@ -322,7 +323,7 @@ fn with_bgp(survey: &Survey, to: Side, sets: &[Workload]) -> Vec<Step> {
     let goal = |side, node| Goal::Session(side, node, sets.to_vec());
     let mut steps = by_node(survey, to, sets, SPEAKER_LABEL, goal);
     if to == Side::Others {
-        // The last step restarts MetalLB's speakers, so ferrolb must announce until that step is done.
+        // The last rollback step so far restarts MetalLB's speakers, so ferrolb must keep announcing VIPs during that step.
         if let Some(last) = steps.last_mut() {
             last.changes = run_speakers(sets, true);
         }

@@ -220,7 +220,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A disabled ServiceLB leaves its finalizer behind, so a deleted Service would keep its ports on the nodes forever.
+    /// Plans the removal of k3s ServiceLB's finalizer from Services. Once ServiceLB is disabled, the finalizer would block their deletion.
     fn remove_service_lb_finalizers(&mut self) {
         let changes = Vec::from_iter(self.survey.finalized.iter().map(|key| Change {
             kind: "Service",

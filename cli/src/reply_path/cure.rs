@@ -20,8 +20,9 @@ pub(super) fn mark(arrival: &Link) -> u32 {
     arrival.index.saturating_sub(1) % MARK_MASK + 1
 }
 
-/// Shell commands that set a firewall mark on replies to requests from `arrival`, whether a pod or the node itself sends them. Requests get
-/// no mark, because they must still find endpoints behind the default route. So `rp_filter` does not see the new route, and must be loose.
+/// Shell commands that set a firewall mark on replies to requests from the interface `arrival`, for policy routing. Requests stay unmarked,
+/// so that they still reach endpoints behind the default route. `rp_filter` must be loose, because its lookup for an unmarked request
+/// misses the policy route.
 pub(super) fn marking(arrival: &Link, address: IpAddr) -> String {
     let (name, mark) = (&arrival.name, mark(arrival));
     let set = |of| format!("{of} mark set {of} mark & {:#x} | {mark:#x}", !MARK_MASK);
@@ -40,8 +41,8 @@ pub(super) fn marking(arrival: &Link, address: IpAddr) -> String {
     }
 }
 
-/// Policy routing commands that override the route `wrong` for packets that match `replies`. More specific routes, such as those to pods,
-/// still apply. A rule without a priority goes before all others, so the second rule is evaluated first.
+/// Policy routing commands that override the route `wrong` for packets that match the `ip rule` selector `replies`. More specific routes,
+/// such as those to pods, still apply: the `suppress_prefixlength` rule is added last, so the kernel evaluates it first.
 pub(super) fn rules(
     ip: &str,
     replies: &str,
@@ -50,7 +51,7 @@ pub(super) fn rules(
     (arrival, via): (&Link, &str),
 ) -> String {
     let (table, length) = (FIRST_TABLE.saturating_add(arrival.index), wrong.prefix_len);
-    // Without a router, route only the client's own IP, because no other IP is known to be on-link.
+    // If the suggested route has no gateway, limit it to the client's IP, because no other IP is known to be on-link.
     let clients = if via.contains(ROUTER) {
         IpNet::new(client, length)
     } else {

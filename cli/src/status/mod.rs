@@ -127,7 +127,7 @@ pub(crate) fn node(socket: &Path) -> Result<NodeStatus, Error> {
     })
 }
 
-/// Asks the agent behind a socket how many connections still pass its node after a drain.
+/// Queries the agent at `socket` for the number of connections that still pass through its node after a drain.
 pub(crate) fn kept_connections(socket: &Path) -> Result<usize, Error> {
     let began = Instant::now();
     while began.elapsed() < COUNT_TIMEOUT {

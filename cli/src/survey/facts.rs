@@ -18,7 +18,7 @@ pub(super) const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external
 
 /// The label that makes kube-proxy and ferrolb's proxy ignore a Service.
 pub(crate) const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
-/// A label that no object has. Selecting it stops a DaemonSet or a webhook.
+/// A label that no object has. A migration disables a DaemonSet or a webhook by making its selector require this label.
 pub(crate) const STOPPED_LABEL: &str = "ferrolb.io/stopped";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub(crate) struct Survey {
     pub(crate) pool_namespace: String,
     /// A message for each BGP setting that ferrolb refuses.
     pub(crate) bgp_refusals: Vec<String>,
-    /// The externalIPs that may depend on an answer to ARP, each with its Service.
+    /// The IPv4 externalIPs that no Node has, and that may rely on kube-proxy's nodes answering ARP. Each is `ADDRESS (NAMESPACE/NAME)`.
     pub(crate) external_ips: Vec<String>,
     pub(crate) distribution: Distribution,
     /// The distribution is configured to start kube-proxy without a DaemonSet.
@@ -157,7 +157,7 @@ pub(crate) fn reassigned<'a>(
     foreign.filter(move |one| !one.is_kept && one.class.as_deref() == class)
 }
 
-/// A Service of the class whose status ferrolb's controller has yet to write in a takeover.
+/// The first third-party load-balancer status in the `loadBalancerClass` that ferrolb's controller must still rewrite in a migration.
 pub(crate) fn unadopted<'a>(survey: &'a Survey, class: Option<&str>) -> Option<&'a ForeignStatus> {
     let mut foreign = survey.foreign.iter();
     foreign.find(|one| (one.gets_node_ips || !one.is_kept) && one.class.as_deref() == class)

@@ -33,8 +33,8 @@ pub(crate) struct ForeignStatus {
     pub(crate) gets_node_ips: bool,
 }
 
-/// The Services without a class that have ServiceLB's finalizer. Empty with another cloud provider, which needs the finalizer to delete its
-/// load balancers.
+/// The Services without a `loadBalancerClass` that have k3s ServiceLB's finalizer. Empty unless the cloud provider is k3s or RKE2, because
+/// other providers use the same finalizer to delete their load balancers.
 pub(super) fn finalized(services: &[DynamicObject], nodes: &[DynamicObject]) -> Vec<ObjectKey> {
     let mut providers = nodes
         .iter()

@@ -54,7 +54,7 @@ pub(crate) fn before_install(
     ];
     steps.extend(replacement(survey).into_iter().filter(|_| is_proxy));
     steps.push(external_ips::check(survey, is_proxy));
-    // Check for traffic that ferrolb would not serve only if MetalLB is installed but stopped: a running MetalLB still serves it.
+    // If MetalLB is installed but stopped, check for traffic that MetalLB served and ferrolb would not.
     if workloads(survey, &METALLB).next().is_some() && running(survey, &METALLB).is_empty() {
         steps.extend(losses::check(survey, class));
     }

@@ -155,7 +155,7 @@ impl Fetch {
 
 /// The progress of an assignment table transfer after one chunk.
 pub(super) enum Progress {
-    /// The assignment table is incomplete. Holds the next request, if the current window is complete.
+    /// The assignment table is incomplete. Holds the request for more chunks, if all chunks requested so far have arrived.
     Going(Option<Message>),
     /// The complete assignment table, or the decoding error.
     Done(Result<Table, String>),

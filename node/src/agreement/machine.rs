@@ -35,7 +35,7 @@ pub struct Machine {
     /// The transfer ID of the latest assignment table fetch.
     transfer: u16,
     timers: Timers,
-    /// When this member last sent a new Paxos status, and when it last repeated it.
+    /// When this member first sent its current Paxos status, and when it last retransmitted that status.
     status_sent_at: Option<(Instant, Instant)>,
     out: Vec<Action>,
 }

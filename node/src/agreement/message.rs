@@ -25,7 +25,7 @@ const FORMAT_VERSION: u8 = 2;
 /// newer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
-    /// The highest Paxos ballot promised. If it is the sender's own ballot, it asks the receiver for a promise.
+    /// The highest Paxos ballot that the sender has promised. If the sender owns that ballot, the message is also a prepare request.
     pub promised: Ballot,
     /// The version of the newest accepted assignment table. If it has the sender's own Paxos ballot, the sender is proposing that table.
     pub held: Version,
@@ -52,7 +52,7 @@ pub enum Message {
     Fetch {
         /// The version of the requested assignment table.
         version: Version,
-        /// An assignment table version that the sender has. If the receiver has it too, it replies with a delta.
+        /// An assignment table version that the requester already has. If the responder has that version too, it replies with a delta.
         have: Version,
         /// An ID that matches the replies to this transfer.
         transfer: u16,
@@ -76,7 +76,7 @@ pub enum Message {
         /// The payload: [`PART_BYTES`] bytes, or fewer in the last table chunk.
         bytes: Vec<u8>,
     },
-    /// IPs that the sender found in use on the network, in the format of [`FOUND`](ferrolb_controller::cluster::lease::FOUND).
+    /// IPs that the sender found in use on the LAN, encoded like the Lease annotation [`FOUND`](ferrolb_controller::cluster::lease::FOUND).
     Found(String),
     /// A manifest comparison message, encoded as JSON. Versions before 0.2.0 ignore it.
     Manifests(ManifestMessage),

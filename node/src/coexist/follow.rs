@@ -30,7 +30,7 @@ pub(super) struct OwnNode {
     pub(super) built_in: Option<BuiltIn>,
 }
 
-/// Whether a missing RBAC permission delays the daemon, or counts as an empty list until it is granted.
+/// How a watch treats an RBAC denial: the daemon waits for a `Required` permission, and sees an empty list without an `Optional` one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Permission {
     Required,
@@ -57,8 +57,8 @@ pub(super) fn speakers(client: &Client, namespace: &str) -> Followed<Workload> {
     follow(api, named(None), Permission::Optional, read)
 }
 
-/// Watches the `ferrolb-roles` ConfigMap, which the manifests of earlier releases do not have. After an invalid edit, the previous roles
-/// stay.
+/// Watches the `ferrolb-roles` ConfigMap, which installations from earlier releases do not have. After an invalid edit, the last valid
+/// content stays in effect.
 pub fn record(client: &Client, namespace: &str) -> Followed<Record> {
     let mut last = None;
     let read = move |object: &DynamicObject| {

@@ -73,8 +73,8 @@ impl Launch {
         args
     }
 
-    /// Whether the agent serves health check NodePorts. They stay free while kube-proxy may start, because kube-proxy retries a failed bind
-    /// only at its next sync.
+    /// Whether the agent may bind the Services' health check node ports. False whenever kube-proxy may start on this node, because
+    /// kube-proxy would retry a failed bind only at its next sync.
     pub(crate) fn has_proxy_ports(&self) -> bool {
         self.role.is_none_or(|role| role.proxy == ProxyRole::Ours)
     }

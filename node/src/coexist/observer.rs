@@ -17,13 +17,13 @@ use crate::config::{AgentConfig, ProxyMode};
 use crate::other_proxy::{self, Health};
 use crate::remembered;
 
-/// How often the agent's `--coexist` role is recomputed while it depends on the other proxy's health, or on a failed request.
+/// The interval for recomputing the agent's `--coexist` role, to poll another service proxy's health or to retry a failed API request.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an agent with the role `proxy: fallback` waits for kube-proxy to restart. kube-proxy's rules keep forwarding meanwhile.
 const RESTART_TIME: Duration = Duration::from_secs(30);
 const METALLB_METRICS_PORT: u16 = 7472;
-/// The state file that records that ferrolb may become this node's proxy ([`Proxies::is_successor`]). It stores the Node's UID, so it has
-/// no effect in the machine's next cluster.
+/// The state file that records that ferrolb may become this node's service proxy ([`Proxies::is_successor`]). The file stores the Node's
+/// UID, so that it is ignored if the machine joins another cluster.
 const SUCCESSOR_FILE: &str = "successor.json";
 
 pub(super) struct Observer<'a> {

@@ -22,15 +22,15 @@ pub const DATAPATH: &str = "datapath";
 pub enum Holder {
     /// ferrolb has the role.
     Ferrolb,
-    /// Another proxy while it responds to health checks, and otherwise ferrolb. This covers the time in which an administrator stops or
-    /// starts a kube-proxy that is not a DaemonSet.
+    /// Another service proxy has the role as long as it responds to health checks; otherwise ferrolb stands in. Used when an administrator
+    /// stops or starts a kube-proxy that is not a DaemonSet.
     Fallback,
-    /// Another load balancer or proxy.
+    /// Another load balancer or service proxy has the role.
     Other,
 }
 
 impl Holder {
-    /// The holder's value in the `ferrolb-roles` ConfigMap.
+    /// The string that names this role holder in the `ferrolb-roles` ConfigMap.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ferrolb => "ferrolb",

@@ -70,8 +70,8 @@ pub(super) struct Proxies {
     pub(super) is_selected: bool,
     /// The distribution is configured to start kube-proxy on the node.
     pub(super) is_built_in: bool,
-    /// ferrolb may become the proxy, because no third-party proxy such as Cilium runs: the node had no proxy, ferrolb, or a kube-proxy
-    /// whose removal shows in the API.
+    /// Whether ferrolb may become the node's service proxy without displacing a third-party proxy such as Cilium. True if the node had no
+    /// proxy, had ferrolb's, or had a kube-proxy whose removal is visible in the Kubernetes API.
     pub(super) is_successor: bool,
     pub(super) other: Health,
     pub(super) has_own_rules: bool,

@@ -272,7 +272,8 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Drops old API server health reports, so that their members rank last. A restarting member keeps its report, as it keeps the VIP.
+    /// Drops expired API server health reports, so that their senders rank last as candidates for the control-plane VIP. The report of a
+    /// restarting member does not age, because a restart must not move the VIP.
     fn expire_reports(&mut self) {
         let lifetime = REPORT_LIFETIME * self.config.timer_scale.max(1.0);
         let members = self.speaker.snapshot.borrow().members.clone();

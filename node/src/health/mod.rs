@@ -177,7 +177,7 @@ impl HealthServer {
         }
     }
 
-    /// Applies changes to this node's Node object and to `nodePortAddresses`. A node that never had a Node object counts as eligible.
+    /// Applies changes to `nodePortAddresses` and to this node's Node object, whose deletion makes the node ineligible for traffic.
     pub(crate) fn follow(&mut self, change: &Change, me: &str) {
         match change {
             Change::Upsert(Object::ProxyConfig(config)) => {

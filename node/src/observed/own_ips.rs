@@ -1,4 +1,4 @@
-//! For a Service on node IPs, gives the proxy this node's IPs instead of the status. Pure.
+//! For a Service that uses node IPs as its load-balancer IPs, gives the proxy this node's IPs instead of those in the status. Pure.
 //!
 //! The proxy then never binds another node's IP, even if that Node is unknown or deleted. The proxy also serves the InternalIPs, where 1:1
 //! NAT delivers the traffic of an ExternalIP. Connections survive when the node drops out of the status.
@@ -17,11 +17,11 @@ use ferrolb_controller::state::State;
 
 use super::stray::StrayAddresses;
 
-/// Tracks the Services that the proxy has received with this node's IPs.
+/// Tracks the Services whose load-balancer IPs were replaced with this node's IPs before they were passed to the proxy.
 #[derive(Debug, Default)]
 pub(super) struct OwnIps {
     rewritten: BTreeSet<ObjectKey>,
-    /// The Services that [`NodeIps::decide`] has evaluated since the last delivery.
+    /// The Services whose use of node IPs as load-balancer IPs may have changed since they were last passed to the proxy.
     stale: BTreeSet<ObjectKey>,
 }
 
@@ -30,7 +30,7 @@ impl OwnIps {
         self.stale.extend(services);
     }
 
-    /// Replaces or adds the upserts of the stale Services in the proxy's `changes`.
+    /// Updates the proxy's `changes`, so that each Service that uses node IPs as its load-balancer IPs lists only this node's IPs.
     pub(super) fn rewrite(
         &mut self,
         changes: &mut Vec<Change>,
@@ -45,7 +45,8 @@ impl OwnIps {
             let Some(service) = state.services().get(&key) else {
                 continue;
             };
-            // During a takeover, ServiceLB's status counts as stray until the controller has adopted it.
+            // Distrust a Service status with an IP outside all pools, unless this node already serves the Service on node IPs. In a
+            // migration, k3s ServiceLB's statuses have such IPs until ferrolb's controller adopts them.
             let is_trusted = was_rewritten || strays.withheld(service).is_none();
             if node_ips.get(&key).is_some() || is_trusted && shows_node_ips(state, service) {
                 let own = state.node(me).map(|node| own_ips(node, service, node_ips));

@@ -34,7 +34,7 @@ impl StrayAddresses {
         self.passed.get(&service.key).unwrap_or(service)
     }
 
-    /// The previously delivered versions of the Services in `changes`. Call this before applying the changes to `state`.
+    /// The Services in `changes`, as the proxy and the speaker last received them. Call this before applying `changes` to `state`.
     pub(super) fn previous_versions(&self, state: &State, changes: &[Change]) -> PreviousServices {
         let known = changes.iter().filter_map(|change| match change {
             Change::Upsert(Object::Service(new)) => state.services().get(&new.key),
@@ -72,7 +72,7 @@ impl StrayAddresses {
                 _ => {}
             }
         }
-        // Pools and Services have separate watches, so a VIP may arrive before its pool.
+        // Recheck the VIPs that were in no pool: pools and Services have separate watches, so a VIP may arrive before its pool.
         if pools_changed {
             for (key, had) in std::mem::take(&mut self.passed) {
                 let shown = state.services().get(&key);

@@ -32,8 +32,8 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the agent counts as alive after a renewal.
 const LEASE_DURATION_SECONDS: i32 = 40;
 
-/// Starts to renew this node's Lease in the agents' namespace. `uid`: that of the Node, which owns the Lease. `found`: the IPs that belong
-/// to other hosts, which are written at once. The returned channel takes the node's problems.
+/// Starts renewing this agent's Lease. `uid` identifies the Node that owns the Lease. `found` has the IPs in use by other LAN hosts;
+/// changes are published at once. The returned sender takes the Lease annotations that list the node's problems.
 pub(crate) fn start(
     client: Client,
     namespace: &str,

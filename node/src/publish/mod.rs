@@ -48,7 +48,7 @@ pub(crate) struct ToApi {
     announcements: Announcements,
     writer: Writer,
     routed: Routed,
-    /// ServiceBGPStatus changes, held back until all routes are known.
+    /// ServiceBGPStatus changes, deferred until BGP has reported a route status for every VIP.
     routed_changes: l2_status::Changes,
     bgp_writer: Writer,
 }

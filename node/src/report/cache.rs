@@ -47,9 +47,9 @@ pub(crate) struct Entry {
 /// The nodes on which the proxy refuses part of a Service's spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// Every node's proxy refuses the request.
+    /// Every node's proxy refuses part of the Service's spec.
     Everywhere,
-    /// Only this node's proxy refuses the request: the node has the IP on an interface, so no other node serves it, or its kernel is
+    /// Only this node's proxy refuses part of the Service's spec: the refused externalIP is this node's own IP, or this node's kernel is
     /// missing a feature.
     Here,
 }
@@ -87,7 +87,7 @@ pub(crate) struct StatusCache {
     routes: BTreeMap<IpAddr, Arc<RouteStatus>>,
     /// How many VIPs each member announces.
     announced: BTreeMap<Arc<str>, usize>,
-    /// VIPs that another host claims too.
+    /// The VIPs with an IP conflict: another LAN host also answers ARP or NDP for them.
     conflicts: BTreeSet<IpAddr>,
     /// Services that are completely programmed in the kernel.
     programmed: BTreeSet<ObjectKey>,
@@ -209,7 +209,7 @@ impl StatusCache {
         }
     }
 
-    /// Marks the Services that have externalIPs as dirty.
+    /// Marks the Services that have externalIPs for status recomputation.
     fn mark_external_ips_dirty(&mut self) {
         let all = self.entries.iter();
         let naming = all.filter(|(_, entry)| !entry.service.external_ips.is_empty());
@@ -330,7 +330,7 @@ impl StatusCache {
         }
     }
 
-    /// Marks Services as dirty because their allocation may have changed.
+    /// Marks `services` for status recomputation, because their IP allocation may have changed.
     pub(crate) fn mark_dirty(&mut self, services: BTreeSet<ObjectKey>) {
         self.dirty.extend(services);
     }
@@ -422,7 +422,7 @@ impl StatusCache {
         self.announced.get(member).copied().unwrap_or_default()
     }
 
-    /// The VIPs that another host claims too.
+    /// The speaker's status of each VIP for which another LAN host also answers ARP or NDP.
     pub(crate) fn conflicts(&self) -> impl Iterator<Item = &Address> {
         let addresses = self.conflicts.iter();
         addresses.filter_map(|ip| self.addresses.get(ip).map(AsRef::as_ref))

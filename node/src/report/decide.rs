@@ -25,13 +25,13 @@ pub enum Programmed {
     Yes,
     /// The Service is not fully programmed yet.
     No,
-    /// Another proxy serves the traffic, so only the VIPs matter here.
+    /// Another service proxy handles the traffic, so ferrolb does not program the Service.
     Elsewhere,
     /// The caller cannot see a node's kernel. Holds the message to show instead.
     Unasked(&'static str),
 }
 
-/// A request of a Service that a proxy or the controller refuses.
+/// Why a node's proxy or the controller refuses something that a Service requests.
 #[derive(Debug, Clone)]
 pub struct Refusal {
     /// The cause of the refusal in one word.
@@ -269,7 +269,7 @@ fn first_fault(
         let text = "the Service's IPs are not programmed on this node yet. If this persists, check the node's problems".to_owned();
         return (ServiceState::Pending, Reason::NotProgrammed, text);
     }
-    // Another load balancer announces the VIPs of another `loadBalancerClass`, but this node programs them too.
+    // For a Service of another `loadBalancerClass`, skip the VIP announcement checks: this node only proxies its traffic.
     let vips = match allocation.reason {
         Reason::OtherClass if vips.is_empty() => {
             return (

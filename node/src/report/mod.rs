@@ -93,7 +93,7 @@ pub(crate) fn report(input: ReportInput<'_>) -> NodeStatus {
     }
 }
 
-/// A problem of the speaker as text.
+/// Converts a speaker problem to the generic `Problem` that the node's status shows.
 pub(crate) fn speaker_problem(value: &SpeakerProblem) -> Problem {
     let (part, of) = (Part::Speaker, value.object());
     let cause = Cause::reported(value.name(), value.to_string());

@@ -18,7 +18,7 @@ pub(crate) struct Unannounced<'a> {
     pub(crate) reason: Reason,
     /// The conflicting owner of the IP, if the reason is `AddressOwned`.
     pub(crate) owned: Option<&'a Owner>,
-    /// The advertisements that select the VIP's pool but not this node or the VIP's Services, if that is the reason.
+    /// The advertisements that select the VIP's pool. Set if the VIP is unannounced because they exclude this node or the VIP's Services.
     pub(crate) advertised: Option<&'a Advertised>,
     /// L2Advertisements that exist but cannot be read.
     pub(crate) unreadable: &'a [String],

@@ -21,7 +21,7 @@ pub(super) struct Listeners {
     health: HealthServer,
     exporter: Option<Exporter>,
     bgp: Readiness,
-    /// False while kube-proxy needs the health check node ports.
+    /// Whether the agent may bind the Services' health check node ports. False if they must stay free for kube-proxy.
     has_proxy_ports: bool,
 }
 

@@ -233,8 +233,8 @@ impl StatusCollector {
     }
 }
 
-/// Whether this node reports cluster-wide problems as the elected leader. If it has never heard from some members it may be partitioned,
-/// and the Services may be fine elsewhere, so it then needs a majority.
+/// Whether this node is the elected leader and may report cluster-wide problems. A leader that has never heard from some member may be
+/// partitioned, so it reports only if it is in contact with a majority.
 pub(super) fn reports_for_cluster(speaker: &SpeakerSnapshot, me: &str) -> bool {
     let heard = |m: &Member| m.status != Status::Unknown;
     speaker.placer.as_deref() == Some(me) && (speaker.majority || speaker.members.iter().all(heard))

@@ -68,7 +68,7 @@ impl ProblemLog {
         }
     }
 
-    /// The Services that did not get a node port or VIP from their manifest.
+    /// The Services that were not assigned a node port or VIP that their manifest specifies.
     pub(super) fn unmet(&self) -> impl Iterator<Item = &ObjectKey> {
         self.unmet.keys()
     }

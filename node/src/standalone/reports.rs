@@ -16,7 +16,7 @@ const REPORT_TTL: Duration = Duration::from_secs(35);
 /// The longest list of in-use IPs in one message, in bytes.
 const MAX_TEXT_BYTES: usize = 1000;
 
-/// An IP with its new owner, or `None` if the IP is no longer reported.
+/// A LAN IP with the host or device now reported to use it, or `None` if no member reports the IP as in use any more.
 pub(super) type OwnerChange = (IpAddr, Option<Owner>);
 
 /// The IPs that each member reports as in use on the LAN.
@@ -26,7 +26,7 @@ pub(super) struct Reports {
     /// When this node's report of in-use IPs is next sent.
     next: Option<Instant>,
     others: BTreeMap<Name, BTreeMap<IpAddr, (Owner, Instant)>>,
-    /// The in-use IPs that all members report, as of the last call of [`Reports::take_changes`].
+    /// The LAN IPs that at least one member reports as in use, as of the last call of [`Reports::take_changes`].
     known: ReportedOwners,
 }
 

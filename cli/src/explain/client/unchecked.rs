@@ -34,7 +34,8 @@ pub(super) fn of_cluster(
 ) -> Option<CheckStep> {
     let has = |answer: &Answer, title| answer.quoted.iter().any(|step| step.title == title);
     let mut nodes = senders(service, client);
-    // The API does not show the targets of direct forwarding, so any node without an answer may be one.
+    // The Kubernetes API does not show which nodes receive direct forwarding (DSR) traffic. So with DSR, any node whose agent returned no
+    // checks may send replies to clients.
     let is_direct = answers.iter().any(|answer| has(answer, DIRECT));
     for answer in answers {
         if has(answer, reply_path::TITLE) {

@@ -80,7 +80,7 @@ fn kube_vip(key: &str, data: &Value) -> Spec {
     if namespace != "global" {
         spec["serviceAllocation"] = json!({"namespaces": [namespace]});
     }
-    // kube-vip does not allocate from a range if a CIDR applies to the namespace.
+    // kube-vip ignores a `range-*` pool if a `cidr-*` pool applies to the same namespace, so disable `autoAssign` for such a range.
     let has_cidr = |scope| data.get(format!("cidr-{scope}")).is_some();
     if form == "range" && (has_cidr(namespace) || has_cidr("global")) {
         spec["autoAssign"] = false.into();

@@ -127,7 +127,7 @@ impl Object {
         reference["name"] == self.name && reference["namespace"] == self.namespace
     }
 
-    /// Whether `other` supports this object, as a Secret supports the workload that mounts it.
+    /// Whether `other` serves this object, such as a Secret that this workload mounts, or a RoleBinding for this ServiceAccount.
     pub(super) fn uses(&self, other: &Self) -> bool {
         let is_near = self.namespace == other.namespace;
         match (self.kind, other.kind) {

@@ -243,7 +243,8 @@ fn patch(object: &Object, removed: &[&Object], kept: &[&Object]) -> Option<(&'st
         let patch = json!({"spec": {"conversion": {"strategy": "None", "webhook": null}}});
         return Some(("Remove the conversion webhook from", patch));
     }
-    // MetalLB's controller owns the memberlist Secret, which a MetalLB of another class may share.
+    // Drop owner references to the objects being deleted. Otherwise deleting MetalLB's controller would garbage-collect its memberlist
+    // Secret, which a MetalLB for another `loadBalancerClass` may share.
     let is_removed = |owner: &Value| {
         removed
             .iter()

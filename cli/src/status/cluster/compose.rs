@@ -44,7 +44,8 @@ pub(super) fn compose(
     let keeps_foreign = reports.controller.as_ref().is_none_or(|c| c.is_fresh());
     let mut observed = Observed::new(settings).keeping_foreign(watch::channel(keeps_foreign).1);
     observed.source(first, Instant::now());
-    // Collect the problems before adding the IPs that LAN hosts use: such an IP in a pool is only a note, which the agents report.
+    // Collect the pool problems before recording the IPs that LAN hosts use. Otherwise each such IP in a pool would count as a problem,
+    // although the agents already report it as a harmless note.
     let mut problems = observed.problems();
     let leases = reports.heartbeats.iter().flat_map(BTreeMap::values);
     let live = leases.flat_map(|lease| &lease.report);
@@ -136,7 +137,7 @@ fn refusal(problem: &Problem) -> Option<(&ObjectKey, Refusal)> {
     Some((key, Refusal { reason, message }))
 }
 
-/// Counts the VIPs that each node announces. A shared VIP counts once, and an announcer without a Node is added.
+/// Stores in `nodes` how many distinct VIPs each node announces. Adds an entry for an announcing node that has no Node object.
 fn count_vips(
     services: &[ServiceStatus],
     nodes: &mut BTreeMap<String, ClusterNode>,

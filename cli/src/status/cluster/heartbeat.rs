@@ -30,7 +30,7 @@ pub(crate) struct Heartbeat {
     pub(super) report: Option<LiveReport>,
 }
 
-/// The part of a Lease that counts only while its holder is alive.
+/// The problems and IP conflicts published in a Lease, which are valid only while the Lease holder is alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LiveReport {
     pub(super) problems: Vec<ReportedProblem>,
@@ -109,8 +109,8 @@ async fn has_usual_agents(client: &Client) -> Result<bool, kube::Error> {
     Ok(!services.list(&named).await?.items.is_empty())
 }
 
-/// Keeps the Leases in the agents' default namespace, so that write access to another namespace cannot impersonate a node. If the
-/// agents are installed elsewhere, keeps all other Leases instead.
+/// Keeps only the Leases in `ferrolb-system`, so that a Lease in another namespace cannot impersonate an agent. If the agents are installed
+/// elsewhere (`has_moved`), keeps only the Leases outside `ferrolb-system`.
 pub(super) fn of_one_installation(mut leases: Vec<Lease>, has_moved: bool) -> Vec<Lease> {
     leases.retain(|lease| is_usual(lease) != has_moved);
     leases

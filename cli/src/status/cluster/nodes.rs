@@ -73,8 +73,8 @@ pub(super) fn problems<'a>(
 ) -> Vec<(Option<&'a str>, ReportedProblem)> {
     let mut all = Vec::new();
     for (name, node) in nodes {
-        // Treat another agent as down if its last Lease renewal lags far behind this agent's. That detects a reboot well before the Lease
-        // expires or the Node turns NotReady.
+        // Treat a peer agent as down if its Lease was last renewed long before the Lease of `node`. That detects a reboot well before the
+        // peer's Lease expires or its Node turns NotReady.
         let limit = node
             .heard_seconds_ago
             .map(|ago| ago + MAX_RENEWAL_GAP_SECONDS);

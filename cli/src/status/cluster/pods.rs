@@ -16,7 +16,7 @@ pub(super) type AgentPods = BTreeMap<String, AgentPod>;
 
 #[derive(Debug)]
 pub(super) struct AgentPod {
-    /// The agent keeps exiting. Each restart may renew the Lease.
+    /// Whether the agent is in a crash loop. Its Lease may still look fresh, because each restart may renew it.
     pub(super) is_crashing: bool,
     /// The kubelet reports an error for the agent's pod.
     pub(super) is_failing: bool,

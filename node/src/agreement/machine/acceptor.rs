@@ -74,8 +74,8 @@ impl Acceptor {
         }
     }
 
-    /// Promises a Paxos ballot that this member created. The limit on round increases is charged only for catching up with other members'
-    /// rounds, not for the final increment by one.
+    /// Promises a Paxos ballot that this member created, one round above the round that it outbids. Only the jump to the outbid round
+    /// counts against the rate limit on round increases.
     pub(super) fn promise_own(&mut self, ballot: &Ballot, now: Instant) {
         let outbid = ballot.round.saturating_sub(1);
         self.round_limit

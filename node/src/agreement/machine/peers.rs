@@ -83,7 +83,7 @@ impl Peers {
         self.leader.as_ref() == Some(name)
     }
 
-    /// The leader, unless that is this member.
+    /// The Paxos leader's name. `None` if there is no leader, or if this member is the leader.
     pub(super) fn other_leader(&self) -> Option<&Name> {
         self.leader.as_ref().filter(|leader| **leader != self.me)
     }
@@ -111,8 +111,8 @@ impl Peers {
         has_changed
     }
 
-    /// Records whether the member `from` reports a failing disk (`yields`). Because that report was valid, also stops distrusting the
-    /// member for an earlier, implausibly high Paxos round.
+    /// Records whether the member `from` reports that it cannot write to disk (`yields`). Also clears any distrust that the member earned
+    /// by sending an implausibly high Paxos round, because its latest message was valid.
     pub(super) fn set_yields(&mut self, from: &Name, yields: bool, now: Instant) {
         self.suspicions.clear(Suspicion::RoundTooHigh, from);
         if yields {
@@ -173,13 +173,14 @@ impl Peers {
         self.statuses.values().any(|s| s.agreed == *version)
     }
 
-    /// The leader and the assignment table version that it proposes, unless this member leads.
+    /// The Paxos leader's name and the assignment table version that it proposes. `None` if this member is the leader.
     pub(super) fn offer(&self) -> Option<(&Name, &Version)> {
         let leader = self.other_leader()?;
         Some((leader, &self.statuses.get(leader)?.held))
     }
 
-    /// An agreed version newer than `version`, and a member that has it. Prefers the leader's, then the newest.
+    /// A member that has an agreed assignment table newer than `version`, and that table's version. Prefers the Paxos leader, then the
+    /// member with the newest table.
     pub(super) fn agreed_after(&self, version: &Version) -> Option<(&Name, &Version)> {
         let newer = self.sources().filter(|(_, s)| s.agreed > *version);
         let (name, status) = newer.max_by_key(|(name, s)| (self.leads(name), &s.agreed))?;
@@ -199,8 +200,7 @@ impl Peers {
         held.into_iter().max().filter(|_| is_enough)
     }
 
-    /// Whether members that promised a higher Paxos ballot are needed for a majority. Those members reject proposals under `ballot`, but
-    /// still learn the agreed result.
+    /// Whether so many members have promised a higher Paxos ballot that `ballot` can no longer win a majority.
     pub(super) fn is_outbid(&self, ballot: &Ballot) -> bool {
         let above = |name: &Name| {
             self.statuses

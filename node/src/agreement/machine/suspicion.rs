@@ -16,7 +16,7 @@ pub(super) enum Suspicion {
     CannotWrite,
     /// The member sent an implausibly high Paxos round, so it must not lead.
     RoundTooHigh,
-    /// The member failed to deliver an assignment table that it claims to have, so its claims do not trigger a fetch.
+    /// The member failed to deliver an assignment table that it advertised, so no table is fetched from that member for a while.
     Undelivered,
 }
 
@@ -48,7 +48,7 @@ impl Suspicions {
         with.map(|(_, name)| name)
     }
 
-    /// Forgets old suspicions, and members that are no longer live.
+    /// Stops distrusting each member whose last fault has expired, or that is no longer `live`.
     pub(super) fn expire(&mut self, timers: Timers, now: Instant, live: impl Fn(&Name) -> bool) {
         let lasts = timers.digest() * TTL_DIGESTS;
         self.0

@@ -16,7 +16,7 @@ pub enum Programmed {
     Yes,
     /// The Service is not fully programmed yet.
     No,
-    /// Another proxy serves the traffic, so only the VIPs matter here.
+    /// Another service proxy handles the traffic, so ferrolb does not program the Service.
     Elsewhere,
     /// The caller cannot see a node's kernel. Holds the message to show instead.
     Unasked(&'static str),

@@ -279,12 +279,12 @@ pub struct AddressStatus {
     /// The interfaces on which the VIP is announced, if known: a node knows only its own.
     #[serde(default)]
     pub interfaces: Arc<[String]>,
-    /// `Announced`, or `Programmed` if the VIP needs no announcement. If no node announces the VIP, why this node does not.
+    /// The VIP's layer 2 state: `Announced`, `Programmed` if it needs no announcement, or else why this node does not announce it.
     pub reason: Reason,
-    /// Why this node may not announce the VIP. `None` if it may, and in the cluster-wide view.
+    /// Why this node is ineligible to announce the VIP on layer 2. `None` if the node is eligible, and in the cluster-wide view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub barred: Option<Reason>,
-    /// The VIP's BGP route status, if a BGPAdvertisement selects it. The other fields are about layer 2.
+    /// The VIP's BGP route status, if a BGPAdvertisement selects the VIP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bgp: Option<Arc<RouteStatus>>,
 }
@@ -352,7 +352,7 @@ pub struct EndpointCount {
     /// Endpoints that are ready, whether or not they have a port for the Service.
     #[serde(default)]
     pub ready: u32,
-    /// The first port of the Service, by its index, that none of the ready endpoints has.
+    /// The index of the first Service port that no ready endpoint provides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_port: Option<u16>,
 }

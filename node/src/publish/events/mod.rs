@@ -72,9 +72,9 @@ type Announced = BTreeMap<ObjectKey, BTreeSet<IpAddr>>;
 pub(super) struct Reporter {
     /// Whether to emit `nodeAssigned` events. Off if events only go to the log, where tracking announcements would waste memory.
     announcements: bool,
-    /// The VIPs announced by this node that have had their event.
+    /// The VIPs that this node announces, and for which a `nodeAssigned` event has been emitted.
     announced: Announced,
-    /// The VIPs announced by this node that still need an event.
+    /// The VIPs that this node announces, and that still need a `nodeAssigned` event.
     unreported: Announced,
     /// The current fault of each Service that this node reports on.
     faults: BTreeMap<ObjectKey, Fault>,
@@ -88,7 +88,7 @@ pub(super) struct Reporter {
     ended: BTreeSet<ObjectKey>,
     /// Whether this node reported cluster-wide problems, as the elected leader, at the last call of `report`.
     reports_for_cluster: bool,
-    /// The kind and subject of each current problem of the proxy that has had its event.
+    /// The kind and subject of each current proxy problem for which a Kubernetes event has been emitted.
     reported_proxy_problems: BTreeSet<(String, Subject)>,
     tokens: u32,
     refilled: Instant,
@@ -332,7 +332,7 @@ impl Reporter {
         }
     }
 
-    /// Takes rate limit tokens for up to `reports` individual events, and returns how many. The remaining reports are aggregated.
+    /// Takes rate limit tokens for up to `reports` Kubernetes events, and returns the number taken. The caller aggregates the other events.
     fn take_individual_tokens(&mut self, reports: usize) -> u32 {
         let single = match u32::try_from(reports) {
             Ok(all) if all <= self.tokens => all,

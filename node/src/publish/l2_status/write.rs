@@ -201,7 +201,7 @@ impl<O: Objects> Reconciler<O> {
             cache.orphaned.clone_from(&wanted.orphaned);
         }
         for (name, announcement) in &wanted.own {
-            // Skip a status object that is still owned by an earlier Node object: deleting it has failed.
+            // Skip a status object whose owner reference names a previous Node UID: it must be recreated, but its deletion has failed.
             if held.get(name).is_none_or(|held| held.owner == wanted.owner) {
                 let owner = wanted.owner.as_deref();
                 refused.record(self.put(held, name, announcement, owner).await)?;
