@@ -22,7 +22,7 @@ const READ_BYTES: usize = 16 << 10;
 /// How long to wait for the router to close its side of a connection.
 const MAX_CLOSE_WAIT: Duration = Duration::from_millis(500);
 
-/// The settings and commands that the main loop sends to a peer's task.
+/// The settings and commands that the main BGP loop sends to the task that runs one peer's session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Orders {
     pub(crate) settings: Settings,

@@ -248,7 +248,8 @@ impl Speaker {
                     self.interfaces.clone(),
                     Arc::clone(&self.status),
                 );
-                // The peer task runs on this thread, so it starts only after `step` has queued all of the peer's routes.
+                // The spawned BGP peer task shares this thread, so it cannot start before the main loop has queued all of the peer's
+                // routes.
                 self.tasks.spawn(peer::run(peer::Wiring {
                     id: *id,
                     node,

@@ -93,14 +93,14 @@ pub struct RouteStatus {
     pub peers: Arc<[SmolStr]>,
     /// The BGP peers to which the VIP's route is currently announced.
     pub announced_to: Arc<[SmolStr]>,
-    /// Why no BGP peer gets the VIP's route from this node, limited to reasons that older ferrolb versions can parse.
-    /// [`RouteStatus::reason`] has the exact reason.
+    /// Why this node announces the VIP to no BGP peer. A reason that older ferrolb versions cannot parse is replaced with one that they
+    /// can; [`RouteStatus::reason`] returns the exact reason.
     pub withheld: Option<Reason>,
     /// The exact reason for withholding the route, if `withheld` holds only a substitute for older ferrolb versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "DetailedReason::deserialize_known")]
     pub detailed_reason: Option<DetailedReason>,
-    /// Whether this node withholds the route while another node with an established session should announce it.
+    /// True if this node does not announce the VIP, and some other node is eligible to announce it and has the BGP session to do so.
     pub elsewhere: bool,
     /// The nodes that announce the VIP. Set only in the cluster-wide status.
     #[serde(default, skip_serializing_if = "<[SmolStr]>::is_empty")]

@@ -23,7 +23,7 @@ pub(crate) type Reports = BTreeMap<NodeName, MemberReport>;
 pub(crate) struct MemberReport {
     /// The routers with which the member has a BGP session.
     pub routers: BTreeSet<IpAddr>,
-    /// The hash buckets of the VIPs whose endpoints the member does not reach.
+    /// The VIPs whose endpoints the reporting node cannot reach, as a bitmap indexed by a hash of the VIP.
     pub unserved: Buckets,
     pub pods: PodReport,
     pub cordon: Option<Cordon>,

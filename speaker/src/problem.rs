@@ -47,7 +47,7 @@ pub enum Cause {
 /// Why this node cannot listen for members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BindFailure {
-    /// No interface has this node's member IP.
+    /// No local interface has the IP on which this node must listen for other nodes.
     NoAddress,
     /// Another process has bound the UDP port for member traffic.
     Taken,
@@ -84,7 +84,7 @@ pub enum Problem {
         /// This node's name.
         node: String,
     },
-    /// The members' port cannot be opened.
+    /// The UDP port for node-to-node messages cannot be bound.
     NoMemberPort {
         /// The address to listen on.
         address: IpAddr,
@@ -100,7 +100,7 @@ pub enum Problem {
         /// The members that share the IP.
         members: Vec<String>,
     },
-    /// These members listen in the other address family.
+    /// Some nodes listen on IPv6 and this node on IPv4, or the reverse, so they cannot exchange messages.
     OtherFamily {
         /// This node's name.
         node: String,

@@ -25,8 +25,8 @@ pub(crate) struct LocalNode<'a> {
     pub programmed: Option<&'a BTreeSet<IpAddr>>,
 }
 
-/// The labels of this node, if it may announce at all. Without any Node objects, nothing forbids it. If there are Node objects
-/// but none for this node, the node was deleted, unless it is listed by hand.
+/// This node's labels, or the reason why it may announce no VIP. A missing Node object is such a reason, unless the cluster has no Node
+/// objects at all or this node is in the static member list.
 pub(crate) fn labels(state: &State, local: LocalNode<'_>) -> Result<Labels, Reason> {
     let Some(node) = state.nodes().get(local.name) else {
         if !state.nodes().is_empty() && !local.listed {
@@ -57,7 +57,8 @@ pub(crate) fn own_labels(state: &State) -> Labels {
         .map_or_else(|| by_name(state.me()), |node| node.labels.clone())
 }
 
-/// Builds the BGP candidate for a load-balancer IP. Without an endpoint there is no route, because the router has other paths.
+/// Describes a load-balancer IP to the BGP speaker, including whether this node may announce it. A node without a usable endpoint announces
+/// no route, so that the router uses other nodes.
 pub(crate) fn candidate(state: &State, local: LocalNode<'_>, address: IpAddr) -> Option<Candidate> {
     let services = Vec::from_iter(state.balanced(address).cloned());
     let found = services.first().and_then(|_| state.pool(address))?;

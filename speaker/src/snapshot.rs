@@ -23,7 +23,7 @@ pub struct Snapshot {
     pub majority: bool,
     /// The name of the leader, which chooses each VIP's owner.
     pub placer: Option<String>,
-    /// All known nodes, by name.
+    /// All known nodes, sorted by name.
     pub members: Vec<Member>,
     /// Problems with this node's announcements.
     pub problems: Vec<Problem>,
@@ -76,7 +76,7 @@ pub struct Member {
     /// The member is draining: others take over its VIPs if they can.
     #[serde(default)]
     pub draining: bool,
-    /// The member's incarnation, which starts at its wall clock in milliseconds.
+    /// The node's incarnation number (as in SWIM), which starts at its Unix time in milliseconds and rises when it rejoins the cluster.
     pub incarnation: u64,
     /// How many VIPs the member may announce.
     pub eligible: usize,
@@ -172,11 +172,11 @@ pub struct Conflict {
 /// The speaker's frame, datagram and failover counters since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
-    /// ARP requests answered.
+    /// ARP requests and neighbour solicitations answered.
     pub answered: u64,
     /// ARP requests for our VIPs that were not answered because the loop had been paused.
     pub withheld: u64,
-    /// Gratuitous ARP frames sent.
+    /// Gratuitous ARP frames and unsolicited neighbour advertisements sent.
     pub gratuitous: u64,
     /// Datagrams accepted from members.
     pub received: u64,
@@ -193,7 +193,7 @@ pub struct Counters {
     /// How often others took this node for dead although it was running.
     #[serde(default)]
     pub false_deaths: u64,
-    /// How often another host claimed a VIP of ours.
+    /// How often this node announced a VIP again because another host sent ARP or NDP for the same IP.
     #[serde(default)]
     pub conflicts: u64,
     /// The greatest lateness of the loop so far, in microseconds after the time at which it was due to wake.

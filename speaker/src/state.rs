@@ -46,7 +46,7 @@ pub(crate) struct State {
     moved: Moved,
     /// Endpoints by Service.
     endpoints: EndpointIndex,
-    /// Addresses that wait until another proxy serves the first endpoint on this node.
+    /// The VIPs that are not announced until an external proxy, such as kube-proxy, serves their first endpoint on this node.
     awaiting_health_check: BTreeSet<IpAddr>,
     nodes: BTreeMap<String, Arc<Node>>,
     /// The IPs that nodes, subnets and gateways use, and that must not be announced as VIPs. The allocator checks all other IP conflicts.
@@ -139,8 +139,8 @@ impl State {
                     return;
                 }
                 let moved = self.ownership.set_node(old.map(AsRef::as_ref), Some(&node));
-                // Another node's labels affect VIP preferences. The first Node matters too: without any, this node may announce
-                // everything.
+                // Re-evaluate VIPs for another node's labels too, because advertisements may prefer that node. Also do so for the first
+                // Node object: from then on, this node needs its own Node object to announce VIPs.
                 let matters = node.name == self.me
                     || self.nodes.is_empty()
                     || old.is_none_or(|old| old.labels != node.labels)
@@ -284,7 +284,7 @@ impl State {
         self.external_ips.contains(address)
     }
 
-    /// The Services that have this address, by key.
+    /// The Services that use `address` as a load-balancer IP or an externalIP.
     pub(crate) fn services(&self, address: IpAddr) -> impl Iterator<Item = &Service> {
         self.balanced(address)
             .map(AsRef::as_ref)
@@ -312,7 +312,7 @@ impl State {
         &self.endpoints
     }
 
-    /// Whether a node or a member has this address.
+    /// Whether `address` is a node's IP, according to the Node objects or the speaker's member list.
     pub(crate) fn is_of_a_node(&self, address: IpAddr) -> bool {
         self.ownership.is_of_a_node(address)
     }
@@ -325,7 +325,7 @@ impl State {
         slices.flat_map(|slice| &slice.endpoints)
     }
 
-    /// Holds a VIP back until another proxy serves its first endpoint on this node.
+    /// Delays announcing a VIP until an external proxy, such as kube-proxy, serves the VIP's first endpoint on this node.
     pub(crate) fn begin_health_check(&mut self, address: IpAddr) {
         self.awaiting_health_check.insert(address);
     }
@@ -341,7 +341,7 @@ impl State {
         self.awaiting_health_check.contains(&address)
     }
 
-    /// Sets the addresses at which the members listen, by address.
+    /// Records the IPs on which the nodes' speakers listen, so that none is announced as a VIP. `members` maps each IP to its node name.
     pub(crate) fn set_members(&mut self, members: BTreeMap<IpAddr, String>, dirty: &mut Dirty) {
         if !self.ownership.set_members(members).is_empty() {
             *dirty = Dirty::All;

@@ -72,8 +72,8 @@ impl Session {
         self.failures
     }
 
-    /// Whether a packet is for this session. In AdminDown, a packet for the previous agent's session is accepted too, so that the reply
-    /// ends that session at once.
+    /// Whether a BFD packet is for this session. In AdminDown, also accepts packets for the session from before the agent restarted, so
+    /// that the AdminDown reply makes the router end that old session at once.
     pub(super) fn accepts(&self, packet: &Packet) -> bool {
         [0, self.discriminator].contains(&packet.your_discriminator)
             || (self.state, packet.state) == (State::AdminDown, State::Up)

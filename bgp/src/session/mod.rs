@@ -410,8 +410,8 @@ impl Session {
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
-    /// When the hold timer expires. Some routers keep their configured keepalive time whatever is negotiated, so the short default hold
-    /// time is not enforced on the router. TCP's user timeout notices a router that is gone.
+    /// When the BGP hold timer expires. Unless the BGPPeer sets a hold time, this can be later than negotiated, because some routers send
+    /// KEEPALIVEs at their configured interval regardless. The TCP user timeout still detects a failed router.
     fn receive_deadline(&self) -> Option<Instant> {
         let mut time = self.hold_time()?;
         if let (None, Some(remote)) = (self.settings.hold_time, &self.remote) {

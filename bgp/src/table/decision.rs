@@ -40,7 +40,7 @@ pub(super) struct Claim {
 pub(super) struct Decision {
     /// The routes for the VIP (at least one), or why it has none.
     pub(super) claims: Result<Vec<Claim>, DetailedReason>,
-    /// Whether this node has no route while another node with an established session should announce the VIP.
+    /// True if this node does not announce the VIP, and some other node is eligible to announce it and has the BGP session to do so.
     pub(super) is_elsewhere: bool,
 }
 

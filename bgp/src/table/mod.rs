@@ -31,7 +31,7 @@ use decision::{Claim, Decision, Drain, RoutersByMember, decide};
 /// The well-known community of RFC 8326.
 const GRACEFUL_SHUTDOWN: Community = Community::Standard(65535, 0);
 
-/// For one route, the number of VIPs behind it and the sum of their traffic shares, by advertisement index.
+/// The VIPs that one BGP prefix covers: maps each BGPAdvertisement's index to its number of VIPs and the sum of their traffic weights.
 type Claims = BTreeMap<usize, (u32, u32)>;
 
 /// The route updates and withdrawals for each peer.
@@ -55,7 +55,7 @@ pub(crate) struct Table {
     dirty_routes: BTreeSet<(PeerId, IpNet)>,
     /// VIPs whose route status may have changed since the last report.
     unreported: BTreeSet<IpAddr>,
-    /// Routes for which two advertisements have different local preferences.
+    /// The routes for which two BGPAdvertisements set different local preferences, each with the indices of those advertisements.
     conflicts: BTreeMap<(PeerId, IpNet), [usize; 2]>,
 }
 

@@ -48,7 +48,7 @@ pub enum Event {
     Balance(bool),
     /// A frame from another LAN host arrived, which proves that this node can receive. Needed only while [`Machine::listens`] is true.
     Overheard,
-    /// This member answered on the LAN for a VIP that it announces ([`Action::AskOwner`]).
+    /// The named node's heartbeats are missing, but it answered a LAN probe ([`Action::AskOwner`]) for one of its VIPs.
     OwnerAnswered(NodeName),
     /// Whether the interface for member traffic has a carrier. Initially true.
     Plugged(bool),
@@ -125,7 +125,8 @@ impl Machine {
         self.0.announces(addr)
     }
 
-    /// Whether this node would yield the VIP to an unreachable member: no majority has confirmed its claim, and it reaches no majority now.
+    /// Whether this node would give the VIP up if an unreachable node announced it too. True if no majority has confirmed this node as the
+    /// owner, and this node reaches no majority now.
     pub fn yields(&self, addr: &IpAddr) -> bool {
         self.0.yields(addr)
     }
@@ -157,13 +158,13 @@ impl Machine {
         self.0.weights(addr)
     }
 
-    /// All known nodes, this one included, by name.
+    /// A snapshot of each known node, including this one, sorted by name.
     pub fn members(&self) -> Vec<MemberView> {
         self.0.members()
     }
 
-    /// Whether this member takes part in this node's decisions: its messages arrive, or its agent has just stopped and its kernel may still
-    /// answer for its VIPs.
+    /// Whether `node` counts as reachable: its messages arrive, or its agent has just stopped and its kernel may still answer ARP and NDP
+    /// for its VIPs.
     pub fn hears_from(&self, node: &NodeName) -> bool {
         self.0.hears_from(node)
     }

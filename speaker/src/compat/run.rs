@@ -131,7 +131,7 @@ pub struct Wiring {
     pub stop: watch::Receiver<Option<Stop>>,
 }
 
-/// The channels that only ferrolb's own daemons have.
+/// Additional speaker channels that ferrolb's own daemons use, and that library users do not need.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -142,9 +142,10 @@ pub struct AgentWiring {
     pub spreader: Option<super::Spreader>,
     /// Whether another member holds the control-plane VIP. [`Config::loopback`] signals each change.
     pub holding: watch::Sender<Holding>,
-    /// The VIPs that another load balancer has announced from this node. They stay here if they can.
+    /// The VIPs that a previous load balancer announced from this node. This node remains their owner if possible.
     pub inherited: Vec<IpAddr>,
-    /// Publishes which members are reachable, starting from the previous agent's results. `None`: no node or pod is probed for this.
+    /// Publishes which nodes and pods answer pings; initially holds the results from before the agent restarted. `None`: pods are not
+    /// pinged.
     pub verdicts: Option<watch::Sender<super::Verdicts>>,
     /// The routers with which BGP has a session.
     pub own_sessions: watch::Sender<BTreeSet<IpAddr>>,

@@ -49,7 +49,7 @@ pub(crate) struct Layer2 {
     new_reports: Option<Reports>,
     /// When a host last answered by ARP or NDP.
     last_answer: Duration,
-    /// Control-plane reports received in hello (LAN discovery) frames, from nodes with which no UDP messages can be exchanged.
+    /// The latest control-plane health report from each node whose UDP messages are lost, taken from its hello (LAN discovery) frames.
     payloads: BTreeMap<NodeName, Vec<u8>>,
 }
 
@@ -173,8 +173,8 @@ impl Layer2 {
             .receive((interface, frame), lan, keys, announces, now)?;
         if !heard.payload.is_empty() {
             let is_apart = cx.ownership.is_apart_from(&heard.member);
-            // Check whether the frame's sender is a better owner for the VIP. The current owner always checks, because the leader, which
-            // normally moves VIPs, may itself be cut off.
+            // Check whether the frame's sender is a better owner for the control-plane VIP. The VIP's owner always checks this itself,
+            // because the leader node, which normally moves VIPs, may be unreachable.
             if is_apart || self.responder.announced() > 0 {
                 self.responder.compare_with(heard.mac, interface, now, cx);
             }
@@ -194,8 +194,8 @@ impl Layer2 {
         Some((heard.member, evidence))
     }
 
-    /// Sets the control-plane report in this node's hello (LAN discovery) frames. The report can make the VIP's owner give the VIP up, so
-    /// it is omitted while this node could not take over.
+    /// Sets the control-plane health report that this node's hello (LAN discovery) frames carry. A good report can make another node give
+    /// up the control-plane VIP, so none is sent while this node could not take the VIP over.
     pub(crate) fn set_payload(&mut self, payload: &[u8], ownership: View<'_>) {
         let is_able = ownership.is_settled() && self.responder.could_announce();
         self.hellos.set_payload(if is_able { payload } else { &[] });
@@ -210,7 +210,7 @@ impl Layer2 {
         self.hellos.update(from, payload);
     }
 
-    /// Refreshes the set of live members used by the hello protocol.
+    /// Passes the current set of live nodes to LAN discovery.
     pub(crate) fn members_changed(&mut self, cx: &mut Context<'_>) {
         self.hellos.members_changed(cx.ownership);
     }
@@ -265,7 +265,7 @@ impl Layer2 {
     pub(crate) fn discover(&mut self, cx: &mut Context<'_>) -> Vec<(NodeName, Vec<u8>)> {
         let (is_settled, lacks_lans) = (cx.ownership.is_settled(), self.hellos.lans().is_none());
         if is_settled && lacks_lans {
-            // The state sync that completed this node's startup may have introduced new members.
+            // This node has just joined the cluster, and may have learnt of more live nodes while joining.
             self.members_changed(cx);
         }
         let is_used = |net| self.responder.is_used(net);
@@ -339,7 +339,7 @@ impl Layer2 {
         all.into_iter().flatten().min()
     }
 
-    /// Removes from the interfaces the lingering VIPs of an earlier agent that another node now announces.
+    /// Removes the VIPs that the agent left on local interfaces before it restarted, if another node now announces them.
     pub(crate) fn remove_leftovers(&mut self, cx: &mut Context<'_>) {
         // Search for VIPs that the previous agent left on interfaces only if `stale.snapshot` is set: every change to a VIP's owner, an
         // interface's IPs or a Service sets that flag.
@@ -362,7 +362,7 @@ impl Layer2 {
         .await;
     }
 
-    /// Applies an interface change and returns its impact.
+    /// Records a change to a network interface, and returns whether it affects the node's own IPs, VIP announcements or neither.
     pub(crate) fn link_changed(&mut self, change: LinkChange) -> Impact {
         match &change {
             // If a bond or bridge now uses another port, announce its VIPs again so that switches learn the new path. Ignore pod
@@ -436,7 +436,7 @@ impl Layer2 {
         cx.stale.snapshot |= self.strict_arp.run(&self.lan, cx.state, clock::now());
     }
 
-    /// The problems found by the strict ARP check and the hello protocol.
+    /// The problems found by the strict ARP check and by LAN discovery.
     pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
         self.hellos
             .report()

@@ -20,7 +20,7 @@ pub(crate) struct Settings {
     pub me: NodeName,
     /// The time between two hello (LAN discovery) frames on an interface.
     pub hello_interval: Duration,
-    /// The hello protocol's random seed. Must differ on every start.
+    /// The random seed for LAN discovery. Must differ on every start.
     pub seed: u64,
     /// Whether to probe the LAN for conflicts before a VIP's first announcement.
     pub probes: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Settings {
     pub pace: Pace,
     /// The maximum number of ARP frames in a second on an interface.
     pub arp_limit: Option<NonZeroU32>,
-    /// The members' UDP port, shown in conflict reports.
+    /// The UDP port for node-to-node messages, shown in IP conflict reports.
     pub port: u16,
     /// Name prefixes of the interfaces on which VIPs are never announced.
     pub exclude: Patterns,

@@ -18,7 +18,7 @@ const DELAY_AFTER_CLAIM: Duration = Duration::from_millis(500);
 /// The delay from taking over an externalIP to the first conflict probe. By then, the IP has expired from the interface on which a stopped
 /// agent may have left it.
 const DELAY_AFTER_TAKEOVER: Duration = Duration::from_secs(2);
-/// The delay from a reply to the next probe.
+/// How long after another host answers ARP or NDP for an externalIP that IP is probed again.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a probe waits for a reply.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -56,8 +56,8 @@ impl ExternalIpChecks {
         }
     }
 
-    /// Records an ARP or NDP claim by a host other than the chosen announcer. If this node announces the externalIP, only a reply to a
-    /// probe counts.
+    /// Records that `by`, which is not the elected announcer, sent ARP or NDP for an externalIP. If this node is the announcer (`is_ours`),
+    /// only a reply to its own probe counts.
     pub(super) fn claimed(&mut self, binding: Binding, by: Owner, is_ours: bool, now: Duration) {
         let check = self.begin(binding, now + DELAY_AFTER_CLAIM);
         let is_answer = std::mem::take(&mut check.unanswered) > 0;

@@ -19,10 +19,10 @@ use crate::clock;
 use crate::log::RateLimit;
 use crate::problem::Problem;
 
-/// The state that an interface change affects.
+/// Which parts of the speaker's state a network interface change affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Impact {
-    /// Nothing changed, or only the proxy's dummy interface, which has an IP for every Service.
+    /// The interface change can be ignored: it changed nothing, or only the proxy's dummy interface, which has an IP for every Service.
     None,
     /// The interface change affects only the node's own IPs and no VIP announcement, as for a pod's interface.
     LocalAddresses,

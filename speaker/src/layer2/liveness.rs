@@ -81,8 +81,8 @@ pub(super) fn check_reception(
     now: Duration,
 ) -> Option<Evidence> {
     if !has_carrier(lan, ownership) {
-        // The node-to-node interface has no carrier, which explains why nothing arrives, and also stops this node from sending false
-        // failure reports. So this node may keep announcing VIPs on its other LANs.
+        // A node that receives nothing normally withdraws its VIPs, because it would wrongly report other nodes as dead. Without carrier on
+        // the node-to-node interface it cannot send such reports, so it may keep announcing VIPs on its other LANs.
         let goes_on = hellos.has_lan(|net| responder.is_used(net)) && responder.could_announce();
         return goes_on.then_some(Evidence::Traffic);
     }
@@ -108,7 +108,7 @@ pub(super) fn has_carrier(lan: &Lan, ownership: View<'_>) -> bool {
     without_carrier(lan.links(), ownership.members().own_address()).is_none()
 }
 
-/// The open interface with this node's member IP.
+/// The index of the interface for node-to-node UDP traffic, if its packet sockets are open.
 fn members_interface(lan: &Lan, ownership: View<'_>) -> Option<u32> {
     let own = ownership.members().own_address()?;
     let mut open = lan.open_interfaces().into_iter();

@@ -79,7 +79,8 @@ impl Responder {
         cx: &mut Context<'_>,
     ) -> Moved {
         for &address in addresses {
-            // The member that announces a VIP, or did until its restart, has already probed it for conflicts.
+            // Skip IP conflict probes for a VIP that has an owner, or that this node announced before a restart: that VIP was already
+            // probed.
             let is_held =
                 || cx.ownership.owner(address).is_some() || lan.links().is_leftover(address);
             let may_skip = || !self.probes || is_held();
@@ -179,8 +180,8 @@ impl Responder {
         }
     }
 
-    /// Records another host's claim to an externalIP, and returns true if the claim needs no further handling. Returns false for other
-    /// VIPs, and for a claim by the externalIP's owner or an unreachable member.
+    /// Records that another host sent ARP or NDP for an externalIP. Returns false if ordinary IP conflict handling must run instead: the IP
+    /// is not an externalIP, or the sender is its elected announcer or an unreachable node.
     fn checks_external_ip(
         &mut self,
         (address, interface): (IpAddr, u32),

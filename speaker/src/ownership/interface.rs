@@ -20,14 +20,14 @@ use super::timers::Timers;
 use super::wire::keys::Keys;
 use super::{Event, Machine};
 
-/// The work for announcers that results from one step of the state machine.
+/// The VIP announcements, withdrawals and LAN probes that one step of the VIP ownership state machine requests.
 #[derive(Debug, Default)]
 pub(crate) struct Update {
     /// VIPs to announce or to withdraw. [`View::announces`] says which.
     pub moved: BTreeSet<IpAddr>,
     /// VIPs that may have another owner now.
     pub reassigned: BTreeSet<IpAddr>,
-    /// This node has finished synchronising VIP ownership, or has started again.
+    /// This node has just finished learning the VIP owners from other nodes, or has just begun to learn them again.
     pub settled_changed: bool,
     /// When to announce all VIPs again: other members may have taken this node for dead, and announced its VIPs.
     pub reannounce_at: Option<Duration>,
@@ -37,7 +37,7 @@ pub(crate) struct Update {
     pub check_reception: bool,
 }
 
-/// An announcer's observation of the network.
+/// An observation from the LAN that the ARP and NDP code passes to the VIP ownership protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
     /// This node can receive: a frame arrived on the node-to-node interface, or another LAN with VIPs still works. Needed only while
@@ -47,7 +47,7 @@ pub(crate) enum Evidence {
     NoStation,
     /// The named node's heartbeats are missing, but the node still answers for its VIP on the LAN.
     OwnerAnswered(NodeName),
-    /// Whether the network for member traffic is connected.
+    /// Whether the interface for node-to-node UDP traffic has a carrier.
     Carrier(bool),
     /// An unreachable member announces this VIP too, and has the better claim.
     Yielded(IpAddr),
@@ -68,7 +68,7 @@ impl From<Evidence> for Event {
     }
 }
 
-/// A read-only view of ownership for announcers.
+/// Read-only access to the cluster's nodes and VIP owners, for the code that announces VIPs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     machine: &'a Machine,

@@ -18,7 +18,7 @@ pub const MAX_NAME: usize = 253;
 /// The maximum number of members to which a node sends heartbeats.
 pub const MAX_WATCHERS: usize = 3;
 
-/// The largest multiplier of a member's timers. Lifeguard's local health multiplier has the same limit.
+/// The largest factor by which a slow node's liveness timeouts are extended, as in Lifeguard (an extension of SWIM).
 pub const MAX_MULTIPLIER: u8 = 8;
 
 /// The largest [`Message::Opaque`] payload in bytes.
@@ -27,10 +27,10 @@ pub const MAX_OPAQUE: usize = 1100;
 /// The largest encoded `State` in bytes, as [`State::size`] counts.
 pub const STATE_BUDGET: usize = 1180;
 
-/// VIPs in one part of an eligibility list. All nodes split a list the same way, so parts from different senders fit together.
+/// How many VIPs fit in one part of a node's list of announceable VIPs. Fixed, so that parts from different senders fit together.
 pub const ELIGIBLE_PART: usize = 40;
 
-/// Nodes that may share one list of announceable VIPs in an [`Eligible`] entry.
+/// The maximum number of nodes that share one list of announceable VIPs in an [`Eligible`] entry.
 pub const ELIGIBLE_NODES: usize = 16;
 
 /// The name of a node, from its Node object or the static list. Cheap to clone, ordered by bytes.
@@ -158,7 +158,7 @@ impl Default for Asks {
 }
 
 impl Asks {
-    /// The union of two sets of requests, clamped to the protocol's limits.
+    /// Merges two sets of a node's requests (longer liveness timeouts, drain, rebalance), clamped to the protocol's limits.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -183,7 +183,7 @@ pub struct Heartbeat {
     pub asks: Asks,
     /// The nodes that the sender heartbeats, at most [`MAX_WATCHERS`].
     pub watchers: Vec<NodeName>,
-    /// Digest of the sender's members and their eligibility.
+    /// A hash of the sender's view of each node's status and announceable VIPs.
     pub members: u64,
     /// Digest of the sender's table of VIP ownership claims.
     pub claims: u64,
@@ -198,7 +198,7 @@ pub struct State {
     pub settled: bool,
     /// The sender's requests for longer liveness timeouts, a drain or a rebalance.
     pub asks: Asks,
-    /// The receiver's status in the sender's view, if the receiver needs to know it.
+    /// The receiver's liveness status and incarnation number as the sender sees them, so that the receiver can refute a wrong status.
     pub you: Option<(Status, u64)>,
     /// Whether this is a part of the sender's whole table of members and VIP ownership claims.
     pub full: bool,

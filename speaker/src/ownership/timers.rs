@@ -41,7 +41,7 @@ pub struct Timers {
     pub receive_failure: Duration,
     /// A node that is still being declared dead this long after reporting that it is alive concludes that it cannot send.
     pub send_failure: Duration,
-    /// After this time without a death notice, a node assumes that no member considers it dead.
+    /// If no message has declared this node dead for this long, it assumes that no other node considers it dead.
     pub silence: Duration,
     /// How long a starting node waits to learn the VIP owners if all known nodes respond and are starting too.
     pub settle_all: Duration,
@@ -58,7 +58,7 @@ pub struct Timers {
     /// If all nodes were draining, VIPs move this long after the first node stops draining. The delay lets the other nodes recover too:
     /// each health-checks an external proxy, such as kube-proxy, only once a second.
     pub rally: Duration,
-    /// A node that a VIP prefers must be available for this long before the VIP moves to it.
+    /// How long a node that a VIP's advertisements prefer must be available before the VIP moves to that node.
     pub prefer: Duration,
     /// The minimum time between two rebalancing moves.
     pub balance: Duration,

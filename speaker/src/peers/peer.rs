@@ -17,7 +17,7 @@ const MAX_LOST_PROBES: u8 = 9;
 /// The interval of pings to a healthy node's IP. They show whether a firewall has begun to drop ICMP.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The ownership protocol's view of an agent.
+/// The liveness of a node's ferrolb agent, according to the heartbeats of the VIP ownership protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Agent {
     Settled,
@@ -79,7 +79,8 @@ pub(super) struct Row {
     is_local: bool,
     agent_since: Duration,
     boot: Option<u64>,
-    /// The node IP answered pings while the agent last ran. Silence excludes the endpoints only if the node IP or a pod used to answer.
+    /// Whether the node IP answered pings when the node's agent was last running. If neither it nor a pod ever answered, ICMP may be
+    /// filtered, so lost pings do not exclude the node's endpoints.
     is_pingable: bool,
     /// The pings to the node IP since its last reply.
     lost_pings: u8,
@@ -134,7 +135,7 @@ impl Row {
         }
         if member.agent != self.member.agent {
             self.agent_since = now;
-            // Members have already pinged the node while its heartbeat was overdue, so one more probe decides.
+            // A node whose agent was declared dead has already failed other nodes' pings, so one more lost probe marks it as unresponsive.
             if member.agent == Agent::Dead && now >= self.last_reply + timers.suspect {
                 self.lost_probes = self.lost_probes.max(MAX_LOST_PROBES - 1);
             }
@@ -159,7 +160,8 @@ impl Row {
     }
 
     pub(super) fn set_opinion(&mut self, opinion: SecondOpinion, timers: &Timers, now: Duration) {
-        // If a node's pods are failing, keep the existing evidence while its agent is away or starting: such an agent reports no failures.
+        // While a node's pods are failing, ignore new ping reports if its agent is away or starting: that agent reports no failures, which
+        // would look like a recovery.
         if self.is_steady(timers, now) || !self.pods.is_failing() {
             self.pods.set_opinion(opinion);
         }
@@ -174,7 +176,8 @@ impl Row {
         self.member.agent == Agent::Settled && now >= self.agent_since + timers.silence
     }
 
-    /// Makes the node's next liveness probe due now, unless the last probe before the node counts as silent still awaits its reply.
+    /// Makes the node's next liveness probe due now, unless that would cut short the node's last chance to reply before it counts as
+    /// silent.
     pub(super) fn probe_now(&mut self) {
         if self.is_silent || self.lost_probes < MAX_LOST_PROBES {
             self.last_probe = None;
@@ -266,8 +269,8 @@ impl Row {
             pod: self.pods.target(),
             pings_agent: self.lost_probes > 0 && self.agent_runs(),
         };
-        // An unsent probe of another node's IP is not a loss. An unsent ping to a pod alone is: without a route to the pod, clients fail
-        // too.
+        // If a ping to another node's IP cannot be sent, do not count it as lost. A pod-only ping that cannot be sent does count, because
+        // without a route to the pod, client traffic fails too.
         if !send(probe) && !self.is_local && !is_routine {
             return;
         }

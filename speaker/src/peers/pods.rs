@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 /// A node's pods count as silent after this many lost pings, which go to the sampled pods in turn.
 const MAX_LOST_PINGS: usize = 6;
-/// A node's pod network counts as failed after this many more lost pings to its silent pods, if other nodes' reports confirm the failure
-/// throughout. If a new NetworkPolicy is the cause, all nodes lose the pods within that time.
+/// How many more pings to a node's silent pods must be lost, while other nodes' reports point to a real fault, before its pod network
+/// counts as failed. The delay lets a new NetworkPolicy reach all nodes, so that it is not mistaken for a fault.
 const MAX_CONFIRMED_LOSSES: u8 = 9;
 
 /// The other members' evidence about a node's pods.
@@ -120,8 +120,8 @@ impl Pods {
         self.confirmed_losses >= MAX_CONFIRMED_LOSSES
     }
 
-    /// Whether a pod network failure justifies excluding the pods. Pods that never replied may have a NetworkPolicy that admits only some
-    /// nodes' IPs.
+    /// Whether the node's pods must be excluded as unreachable. Pods that never answered this node may be behind a NetworkPolicy, so they
+    /// are excluded only if their own node cannot reach them either.
     pub(super) fn is_lost(&self) -> bool {
         self.is_failing() && (self.has_replied || self.opinion == SecondOpinion::PodsFailed)
     }

@@ -168,7 +168,8 @@ impl PeerTable {
         }
     }
 
-    /// The interval of pings to pods that reply. It ends half a heartbeat early, so that the pings leave with a heartbeat.
+    /// The interval between pings to healthy pods. Half a heartbeat short of a whole number of heartbeats, so that the pings are already
+    /// due when the loop wakes to send a heartbeat.
     fn round(&self) -> Duration {
         let heartbeats = u32::try_from(self.rows.len() / 2).unwrap_or(u32::MAX);
         self.timers.heartbeat * heartbeats.max(MIN_HEARTBEATS_PER_ROUND) - self.timers.heartbeat / 2

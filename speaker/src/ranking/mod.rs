@@ -85,7 +85,7 @@ impl<'a> Ranking<'a> {
         self.weights(address, advertised)
     }
 
-    /// For BGP, the nodes that rank above this node for a VIP; `None` if only a drain tells nodes apart.
+    /// The nodes that are better suited than this node to announce a VIP by BGP. `None` if all nodes rank equally, apart from any drain.
     pub(crate) fn better_nodes(
         &mut self,
         address: IpAddr,

@@ -14,14 +14,15 @@ use crate::ownership::message::NodeName;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unserved {
-    /// For each VIP hash bucket, when each member that cannot reach the endpoints is demoted. `None`: already demoted.
+    /// The nodes that cannot reach a VIP's endpoints, by the VIP's hash bucket. Each has the time at which it starts to rank below other
+    /// nodes for that VIP, or `None` if it already does.
     differences: BTreeMap<usize, BTreeMap<NodeName, Option<Duration>>>,
     deadline: Option<Duration>,
 }
 
 impl Unserved {
-    /// Records the VIP hash buckets whose endpoints each live member cannot reach. `are_all`: no other members may be serving. Returns
-    /// whether a rank has changed.
+    /// Records, for each live node, the VIPs (as hash buckets) whose endpoints it cannot reach. A new failure lowers the node's rank at
+    /// `counts_at`. If `members` lists every node (`are_all`), failures that all share are ignored. Returns whether a rank has changed.
     pub(crate) fn set(
         &mut self,
         members: &[(&NodeName, Buckets)],

@@ -21,7 +21,8 @@ use crate::ranking::{Ranking, Unserved};
 use crate::serving::{self, LocalNode};
 use crate::state::State;
 
-/// Sets this node's BGP traffic share to 0 if this node is drained or other nodes serve the VIP better, and lists only the better nodes.
+/// Sets this node's BGP traffic share for a VIP to 0 if this node is drained or other nodes serve the VIP better. In that case, also
+/// narrows `candidate.nodes` to the better nodes.
 fn rank(candidate: &mut Candidate, address: IpAddr, ranking: &mut Ranking<'_>, is_drained: bool) {
     let mut better = ranking.better_nodes(address, is_drained);
     if let (Some(better), Some(able)) = (&mut better, &candidate.nodes) {
@@ -186,8 +187,8 @@ impl BgpFeed {
                 .insert(None, Some(Input::Node(Box::new(node.clone()))));
         }
         to.send(std::mem::take(&mut self.pending));
-        // Mark the VIP list for BGP as complete. A statically listed node without ferrolb's proxy first waits for the VIP ownership sync,
-        // its only sign that the nodes have agreed on the VIPs.
+        // Mark the VIP list for BGP as complete. A statically configured node without ferrolb's proxy has no proxy sync to wait for, so it
+        // waits until it has learnt the VIP owners from the other nodes.
         if !is_pending && (local.programmed.is_some() || !local.listed || machine.is_settled()) {
             self.is_complete = true;
             to.complete();

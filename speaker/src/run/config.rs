@@ -57,7 +57,7 @@ pub struct SpeakerConfig {
     pub pace: Pace,
     /// The maximum number of ARP frames that the node sends on an interface in a second.
     pub arp_limit: Option<NonZeroU32>,
-    /// The VIPs that another load balancer announced from this node. They stay here if possible.
+    /// The VIPs that a previous load balancer announced from this node. This node remains their owner if possible.
     pub inherited: Vec<IpAddr>,
     /// The per-VIP counters that the speaker updates.
     pub meter: Meter,

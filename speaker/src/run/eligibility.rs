@@ -76,7 +76,7 @@ impl EligibilityGate {
             .map(|p| if p.complete { &p.addresses } else { &NONE })
     }
 
-    /// The event, if any, that reports an eligibility change to the state machine. `all` gives every eligible VIP.
+    /// The event, if any, that updates the VIP ownership protocol on which VIPs this node may announce. `all` gives the full list.
     pub(super) fn pass(
         &mut self,
         moved: Moved,

@@ -62,7 +62,7 @@ impl Intake {
         })
     }
 
-    /// The next part of the new VIPs. Take all of them before the next [`Intake::apply`], which may remove one again.
+    /// Takes the next batch of newly added VIPs. Take all batches before the next [`Intake::apply`], which may delete one of those VIPs.
     pub(super) fn next_addresses(&mut self) -> BTreeSet<IpAddr> {
         portion(&mut self.addresses, MAX_NEW_ADDRESSES_PER_STEP)
     }

@@ -20,10 +20,10 @@ use crate::state::State;
 
 /// If a node has more reserved IPs (its own, gateways and so on) than this, IPs outside all pools are dropped to keep its status small.
 const MAX_RESERVED_ADDRESSES: usize = 32;
-/// The maximum number of addresses on interfaces that a status lists as problems.
+/// The maximum number of VIPs that the status reports as wrongly assigned to a local interface.
 const MAX_LISTED_PROBLEMS: usize = 8;
 
-/// How long a control-plane VIP stays reserved after it has left this machine. Its next holder reports it by then.
+/// How long this node keeps Services from using a control-plane VIP that has moved away. By then, the VIP's new node has reserved it.
 const CONTROL_PLANE_TTL: Duration = Duration::from_secs(600);
 
 /// The interface and prefix length of one of this node's IPs.
@@ -136,7 +136,7 @@ impl LocalAddresses {
         Arc::clone(&self.reserved)
     }
 
-    /// The first few Service IPs that an interface on the LAN has. Logs each such address once, one line for each interface.
+    /// Returns a problem for each of the first few VIPs that are wrongly assigned to a local LAN interface, and logs each such VIP once.
     pub(super) fn report(&mut self, state: &State, ownership: View<'_>) -> Vec<Problem> {
         let all = self.assigned.iter();
         let all =

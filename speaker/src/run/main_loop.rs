@@ -64,8 +64,8 @@ pub async fn run_speaker(config: SpeakerConfig, mut wiring: SpeakerWiring) -> Re
             housekeeping = now + HOUSEKEEPING_INTERVAL;
             node.housekeep();
         }
-        // Read LAN frames before deciding, because a reply may show that a member is alive. Read member datagrams last: the state machine
-        // relies on that order after a pause.
+        // Read ARP and NDP frames before deciding on VIP owners, because a reply may show that a node is alive. Read node-to-node datagrams
+        // last: after a process pause, the state machine's tick assumes that none is still queued.
         for _ in 0..MAX_BURST_EVENTS {
             let Ok(event) = frames.try_recv() else { break };
             node.frame(event);

@@ -522,8 +522,8 @@ impl Node {
         }
     }
 
-    /// Holds a VIP back for a health check when this node gets its first endpoint, because another proxy may need a second more to
-    /// serve it.
+    /// Delays announcing a VIP that has got its first local endpoint, until a health check shows that the external proxy serves that
+    /// endpoint.
     fn begin_health_check(&mut self, address: IpAddr) {
         if let Some(checks) = &self.checks
             && let Some(own) = self.ownership.view().members().own_address()
@@ -570,7 +570,7 @@ impl Node {
         self.has_carrier = self.layer2.has_carrier(self.ownership.view());
     }
 
-    /// Starts a rotation to a new member key.
+    /// Starts rotating the shared key that encrypts node-to-node messages to `key`.
     pub(super) fn set_key(&mut self, key: Key) {
         self.ownership.set_key(key);
     }
@@ -655,7 +655,7 @@ impl Node {
         &self.ownership
     }
 
-    /// Handles up to `max` datagrams of the members. Their payloads go to `deliver`.
+    /// Handles up to `max` UDP datagrams from other nodes. Opaque payloads, such as IP allocation state, go to `deliver`.
     pub(super) fn receive(&mut self, max: usize, mut deliver: impl FnMut(NodeName, Vec<u8>)) {
         while let Some((from, payload)) = self.layer2.next_payload() {
             deliver(from, payload);
@@ -671,8 +671,8 @@ impl Node {
                         self.record(Input::Pong(from));
                     }
                     self.step(event);
-                    // A received message proves connectivity only once this node has synced VIP ownership: a node that cannot send
-                    // receives, but never syncs.
+                    // A received message alone does not prove two-way connectivity. Having synced the VIP owners does, because a node that
+                    // cannot send never completes that sync.
                     if self.ownership.machine().is_settled() {
                         self.record(Input::Contact(clock::now()));
                     }

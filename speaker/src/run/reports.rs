@@ -30,7 +30,8 @@ pub(super) struct MemberReports {
     was_ready: bool,
     /// The VIPs whose endpoints this node does not reach.
     addresses: BTreeSet<IpAddr>,
-    /// The members demoted on layer 2 for not reaching a VIP's endpoints. The delay is short, because a move can be undone.
+    /// The nodes that rank lower as a VIP's layer-2 owner because they cannot reach its endpoints. Takes effect sooner than for BGP,
+    /// because a layer-2 move can be undone.
     unserved: Unserved,
     /// The failures to reach endpoints that have lasted long enough to withdraw a BGP route, which rehashes the router's connections.
     long_unserved: Unserved,
@@ -191,7 +192,8 @@ impl MemberReports {
             members.extend(older.map(|name| (name, Buckets::default())));
             let (short, down) = (machine.timers().declare, machine.timers().down());
             let [layer2, bgp] = if !self.was_ready {
-                // Demote without delay while this node has never been Ready: it has no connections to lose, and must not attract any.
+                // While this node has never been Ready, unreachable endpoints lower its rank for VIPs without delay: it has no connections
+                // to lose, and must not attract any.
                 [Duration::ZERO; 2]
             } else if is_bgp_starting {
                 [short; 2]

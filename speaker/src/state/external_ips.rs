@@ -27,7 +27,7 @@ pub(super) struct ExternalIps {
     current: BTreeSet<IpAddr>,
     /// The subnets of the interfaces that lead to a LAN.
     subnets: BTreeSet<IpNet>,
-    /// The unrestricted advertisement that is implied for externalIPs in `subnets`.
+    /// The implicit L2Advertisement, for all nodes and interfaces, that applies to externalIPs in this node's LAN subnets.
     everywhere: L2Advertisement,
 }
 
@@ -66,7 +66,7 @@ impl ExternalIps {
         self.review(given.chain(named.flat_map(|service| service.announceable_external_ips())))
     }
 
-    /// Records whether kube-proxy would answer ARP for externalIPs.
+    /// Records whether kube-proxy would answer ARP for externalIPs. Returns the IPs that started or stopped needing an announcing node.
     pub(super) fn set_announced(&mut self, are_announced: bool) -> Vec<Transition> {
         self.is_arp_strict = !are_announced;
         let all: Vec<IpAddr> = self.ownership.externals().collect();
@@ -111,7 +111,7 @@ impl ExternalIps {
         named.filter(|address| self.contains(*address))
     }
 
-    /// The Services that list this externalIP, by key.
+    /// The Services that list `address` in `spec.externalIPs`. Empty if the IP is not one that ferrolb announces as an externalIP.
     pub(super) fn services(&self, address: IpAddr) -> impl Iterator<Item = &Service> {
         let users = self.contains(address).then(|| self.users(address));
         users.into_iter().flatten()

@@ -32,12 +32,13 @@ type Refused = BTreeMap<String, BTreeSet<IpAddr>>;
 #[derive(Debug, Default)]
 pub(crate) struct LeftoverRemoval {
     task: Option<JoinHandle<()>>,
-    /// State has changed since the last search for leftover VIPs.
+    /// VIP owners, Services or interfaces may have changed since the last search for VIPs that the previous agent left on interfaces.
     due: bool,
 }
 
 impl LeftoverRemoval {
-    /// Removes the leftover VIPs that `search` finds, if anything has `changed` since the last search and the last removal is over.
+    /// Starts removing the VIPs that the previous agent left on interfaces, as listed by `search`. Does nothing while a removal is running,
+    /// or if no call since the last search had `changed` set.
     pub(crate) fn run(&mut self, changed: bool, search: impl FnOnce() -> Vec<Binding>) {
         self.due |= changed;
         if self.due && self.task.as_ref().is_none_or(JoinHandle::is_finished) {

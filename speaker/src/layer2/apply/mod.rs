@@ -31,9 +31,9 @@ pub(crate) trait FrameSender {
 #[cfg(test)]
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
-    /// Interface and frame, in order.
+    /// The frames sent so far, oldest first, each with its interface index.
     pub sent: Vec<(u32, Frame)>,
-    /// The error for a frame that is not taken.
+    /// Simulates send failures: returns the error for a frame, or `None` to accept the frame.
     pub refuses: Option<fn(&Frame) -> Option<io::ErrorKind>>,
 }
 

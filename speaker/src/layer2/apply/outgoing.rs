@@ -12,7 +12,7 @@ use crate::layer2::frame::ndp::Ndp;
 /// An ARP or NDP frame that is waiting to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outgoing {
-    /// A liveness request to a member or another host. Without a source IP, it is sent as a probe.
+    /// An ARP or NDP request that checks whether a node or LAN host is alive. Without a source IP, it has the form of an IP conflict probe.
     Question {
         about: IpAddr,
         from: Option<Ipv6Addr>,
@@ -40,7 +40,7 @@ pub(crate) enum Urgency {
     Answer,
     /// A VIP's first gratuitous ARP or NDP frame after a takeover or IP conflict: clients may be sending to the wrong node.
     Announcement,
-    /// A follow-up conflict probe. Sent before first probes, so that new VIPs are served one by one and not all at the end.
+    /// A VIP's second or later IP conflict probe. Sent before other VIPs' first probes, so that each new VIP finishes probing early.
     FurtherProbe,
     /// A VIP's first conflict probe. A new VIP is not announced until probing ends.
     FirstProbe,

@@ -44,7 +44,7 @@ pub(crate) enum Outcome {
     Failed(io::Error),
     /// The frame was discarded because its requester has timed out.
     Expired,
-    /// The frame was not permitted, or its interface has no socket.
+    /// The queued frame was discarded, because it may no longer be sent or its interface has no socket.
     Dropped,
 }
 

@@ -26,7 +26,7 @@ mod tests;
 /// Indexes of the interfaces on which this node may announce a VIP, at least one. Otherwise the reason why it may not.
 pub(crate) type Eligibility = Result<Interfaces, Reason>;
 
-/// The inputs to eligibility other than Kubernetes objects.
+/// The inputs, other than Kubernetes objects, that decide whether this node may announce a VIP.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inputs<'a> {
     /// This node.
@@ -61,7 +61,7 @@ pub(crate) struct EligibilityChanges {
     pub permitted: Moved,
 }
 
-/// Recomputes the eligibility of the `dirty` VIPs in `answers`.
+/// Recomputes whether and where this node may announce each `dirty` VIP, and stores the results in `answers`.
 pub(crate) fn refresh(
     answers: &mut BTreeMap<IpAddr, Eligibility>,
     state: &State,
@@ -99,7 +99,7 @@ pub(crate) fn eligible(state: &State, inputs: Inputs<'_>, address: IpAddr) -> El
     }
 }
 
-/// This node's eligibility for a VIP, assuming that no LAN host uses it.
+/// The interfaces on which this node may announce a VIP, or why it may not, assuming that no LAN host uses the IP.
 pub(crate) fn permitted(state: &State, inputs: Inputs<'_>, address: IpAddr) -> Eligibility {
     if state.owner(address).is_some() {
         return Err(Reason::AddressOwned);

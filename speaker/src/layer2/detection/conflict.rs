@@ -54,8 +54,7 @@ pub(crate) struct Defence {
     pub report: bool,
 }
 
-/// All conflicts. There is at most one for each VIP and interface that we announce, so a flood of foreign frames cannot fill the
-/// table.
+/// The IP conflicts, at most one per announced VIP and interface, so that a flood of ARP or NDP frames cannot exhaust memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conflicts(BTreeMap<Binding, Conflict>);
 
@@ -135,7 +134,7 @@ impl Conflicts {
         due
     }
 
-    /// Ends the conflicts with reachable members that have stopped claiming the VIP, because the ownership protocol takes over.
+    /// Ends each IP conflict with a cluster node that is reachable (`heard`) and has stopped sending ARP or NDP frames for the VIP.
     pub(crate) fn end(&mut self, now: Duration, heard: impl Fn(Mac) -> bool) {
         for c in self.0.values_mut().filter(|c| !c.over) {
             c.over = now > c.last + MEMBER_CONFLICT_TIMEOUT && heard(c.mac);

@@ -30,8 +30,8 @@ use probe::{Probes, Verdict};
 
 /// How long this node yields a VIP to an unreachable member before probing whether that member still has it.
 const YIELD_TIME: Duration = Duration::from_secs(10);
-/// How long the node whose name sorts first gives up a VIP that two nodes announce. Shorter than the other node's time, so that only one
-/// retakes the VIP if both gave it up.
+/// If two nodes that cannot reach each other announce one VIP, both may withdraw it. The node whose name sorts first retries after this
+/// time, sooner than the other node, so that only one of them retakes the VIP.
 const YIELD_TIME_OF_LOWER_NAME: Duration = Duration::from_secs(3);
 /// How long an unreachable member must claim a VIP before a node in the minority yields it.
 const MINORITY_YIELD_DELAY: Duration = Duration::from_secs(1);
@@ -39,12 +39,12 @@ const MINORITY_YIELD_DELAY: Duration = Duration::from_secs(1);
 /// Detects other hosts and members that use a VIP.
 #[derive(Debug)]
 pub(super) struct ConflictDetection {
-    /// The members' UDP port, shown in conflict reports.
+    /// The UDP port for node-to-node messages, shown in IP conflict reports.
     port: u16,
     neighbours: Neighbours,
     probes: Probes,
     conflicts: Conflicts,
-    /// The members that rank higher for a VIP than this node, each with when that was first seen and when the entry expires.
+    /// The nodes that would be a better owner for a VIP than this node: maps (node's MAC address, VIP) to (first seen, expiry time).
     better: BTreeMap<(Mac, IpAddr), (Duration, Duration)>,
     defences: u64,
     /// VIPs that a probe found in use, by the host's MAC address, waiting to be logged.
@@ -132,8 +132,8 @@ impl ConflictDetection {
             return false;
         };
         let lasted = self.conflicts.unheard(binding, mac, now);
-        // In a partition, a node without majority support gives up a contested VIP at once. So if the other node keeps announcing the VIP,
-        // that node has the majority's support.
+        // If an unreachable node keeps announcing the same VIP, a majority must support that node, or it would have withdrawn the VIP at
+        // once. So this node gives the VIP up if it is in a minority partition.
         let outvoted = lasted >= MINORITY_YIELD_DELAY && ownership.is_minority();
         if !gives_way.unwrap_or_else(|| outvoted || ownership.yields(address)) {
             return false;
@@ -165,8 +165,8 @@ impl ConflictDetection {
         let (its, mine) = (weights.get(member), weights.get(me));
         if its <= mine {
             self.better.remove(&(mac, address));
-            // If a lower-ranked node has the VIP, that node is about to give it up, so probe early whether the VIP is free. Only the
-            // best-ranked node does so, or several nodes would take the VIP.
+            // A lower-ranked node that has the VIP is about to give it up, so send the next IP conflict probe early. Only the best-ranked
+            // node does so, or several nodes would find the VIP free and take it.
             let best = weights.iter().min_by_key(|(_, weight)| Reverse(**weight));
             if its < mine && best.is_some_and(|(name, _)| name == me) {
                 self.probes.hasten(address, mac, now);

@@ -147,7 +147,7 @@ impl Probes {
         self.members.iter().copied()
     }
 
-    /// Records that these MAC addresses belong to members. Returns the VIPs for which they have answered.
+    /// Records that these MAC addresses belong to cluster nodes. Returns the VIPs whose IP conflict probes those nodes have answered.
     pub(crate) fn identified(&mut self, macs: &BTreeSet<Mac>) -> Vec<IpAddr> {
         let mut theirs = Vec::new();
         for (address, probe) in self.asked.iter().take_while(|_| !macs.is_empty()) {

@@ -41,8 +41,8 @@ struct Member {
     steering: Steering,
     /// Whether the node last reported that it accepts packets sent by direct forwarding (direct server return).
     is_ready: bool,
-    /// The direct server return flows that the node still serves in other nodes' hash buckets. Kept while the node's agent restarts,
-    /// because its kernel keeps serving the flows.
+    /// The direct server return flows that the node still serves although their hash buckets now map to other nodes. Remains valid while
+    /// the node's agent restarts, because its kernel keeps serving the flows.
     kept: Option<KeptFlows>,
     hand_back: Report,
     report: Option<MemberReport>,
@@ -60,7 +60,7 @@ struct Member {
 pub(super) struct Database {
     version: u64,
     own: Vec<LinkState>,
-    /// The update version at which this node's interface reports (`own`) last changed.
+    /// The version of this node's report to other nodes in which its list of interfaces last changed.
     own_since: u64,
     steering: OwnSteering,
     members: BTreeMap<NodeName, Member>,
@@ -134,7 +134,7 @@ impl Database {
             })
     }
 
-    /// The members whose agents run and have programmed their kernels.
+    /// The other nodes whose agents are running and report that they are ready for direct forwarding (direct server return).
     pub(super) fn current(&self) -> impl Iterator<Item = &NodeName> {
         let is_current = |m: &Member| m.is_alive && m.is_ready && m.steering == Steering::Ready;
         self.members
@@ -190,8 +190,8 @@ impl Database {
             .any(|m| m.is_live && m.forwarding == Forwarding::Direct)
     }
 
-    /// Whether all live members have sent their interface reports, except those that never will. `is_late`: an agent that receives this
-    /// node's updates would have answered by now.
+    /// Whether no live node's interface report is still awaited. Nodes that ignore repeated requests are not awaited, nor are running
+    /// agents once their reply is overdue (`is_late`).
     pub(super) fn is_complete(&self, is_late: bool) -> bool {
         let is_awaited = |m: &Member| {
             m.is_live
@@ -261,7 +261,7 @@ impl Database {
         })
     }
 
-    /// Stores a member's interface report. Returns this node's update as an acknowledgement, if one was requested.
+    /// Stores another node's interface report. If that node asked for an acknowledgement, returns this node's own report to send back.
     pub(super) fn receive(&mut self, from: &NodeName, update: Update) -> Option<Update> {
         let m = self.members.get_mut(from)?;
         let behind = m.version.map(|held| held.wrapping_sub(update.version));

@@ -23,7 +23,7 @@ const MAX_BROADCASTS_PER_ROUND: usize = 32;
 const REPLY_TIMEOUT_ROUNDS: u32 = 2;
 /// A neighbouring node counts as stopped if none of its hello (LAN discovery) frames arrives for this many broadcast intervals.
 const STOPPED_AFTER_PERIODS: u64 = 3;
-/// Where hello (LAN discovery) frames are filtered, a member's subnet is probed by ARP or NDP once in this many broadcast periods.
+/// If LAN discovery frames are filtered, other nodes are searched for by ARP or NDP instead, once per this many discovery broadcasts.
 const SEARCH_INTERVAL_PERIODS: u64 = 10;
 
 /// A frame or interface report for the driver to send.
@@ -54,7 +54,7 @@ pub(super) struct Discovery {
     round: u64,
     next_round: Duration,
     interfaces: BTreeMap<u32, Interface>,
-    /// The interface with this node's member IP.
+    /// The index of the interface that carries node-to-node UDP traffic.
     primary: Option<u32>,
     /// This node's interface for node-to-node UDP traffic has no carrier.
     is_isolated: bool,
@@ -138,7 +138,7 @@ impl Discovery {
         &self.database
     }
 
-    /// The link-state database, for modification. The next tick recomputes the topology.
+    /// Mutable access to the stored interface reports of all nodes. The next tick recomputes the LAN topology.
     pub(super) fn database_mut(&mut self) -> &mut Database {
         self.is_stale = true;
         &mut self.database
@@ -393,7 +393,8 @@ impl Discovery {
         })
     }
 
-    /// Whether this node must yield a VIP to the member at `mac`. `None` unless exactly one of the two has no carrier for member traffic.
+    /// Decides a VIP conflict with the node at `mac` by carrier on the node-to-node interface. `Some(true)`: only this node has lost
+    /// carrier, and gives the VIP up. `Some(false)`: only the other node has. `None`: carrier does not decide.
     pub(super) fn yields_to(&self, on: u32, mac: Mac) -> Option<bool> {
         let its = self.interfaces.get(&on)?.neighbours().is_isolated(mac)?;
         (its != self.is_isolated && !self.has_stopped(on, mac)).then_some(self.is_isolated)

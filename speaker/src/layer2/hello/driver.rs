@@ -37,7 +37,7 @@ const MAX_BRIDGE_PORTS: usize = 64;
 pub(in crate::layer2) struct ReceivedHello {
     pub member: NodeName,
     pub mac: Mac,
-    /// The sender's control-plane report. Empty if the sender is a node agent, or could not hold the VIP.
+    /// The sender's control-plane health report. Empty unless the sender runs `ferrolb control-plane` and could take the control-plane VIP.
     pub payload: Vec<u8>,
     /// The VIP that the sender confirms it announces.
     pub announces: Option<IpAddr>,
@@ -98,8 +98,8 @@ impl Hellos {
         self.discovery.set_steering(steering);
     }
 
-    /// Recomputes [`Hellos::lans`], and returns true on a change. The first result waits for all members' interface reports: a restarted
-    /// node that omitted a member would reset that member's connections.
+    /// Recomputes the layer-2 paths to other nodes, and returns true on a change. The first result waits for all nodes' interface reports:
+    /// omitting a node after a restart would reset the connections that are forwarded to it.
     pub(in crate::layer2) fn renew_lans(&mut self, now: Duration) -> bool {
         let waited = now.saturating_sub(*self.lans_wanted_since.get_or_insert(now));
         if self.lans.is_none() && !self.discovery.is_complete(waited) {
@@ -335,12 +335,13 @@ impl Hellos {
         self.discovery.has_stopped(interface, mac)
     }
 
-    /// Whether this node must yield a VIP to the member at `mac`. See [`Discovery::yields_to`].
+    /// Whether this node must give up a VIP that the node at `mac` also announces. `None` unless exactly one of the two has lost carrier on
+    /// its node-to-node interface.
     pub(in crate::layer2) fn yields_to(&self, interface: u32, mac: Mac) -> Option<bool> {
         self.discovery.yields_to(interface, mac)
     }
 
-    /// Whether any open interface is on a LAN with VIPs or member hellos. See [`Discovery::has_lan`].
+    /// Whether an open interface leads to a subnet with VIPs (`is_used`), or receives other nodes' hello (LAN discovery) frames.
     pub(in crate::layer2) fn has_lan(&self, is_used: impl Fn(IpNet) -> bool) -> bool {
         self.discovery.has_lan(is_used)
     }

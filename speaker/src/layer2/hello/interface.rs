@@ -26,7 +26,8 @@ const CUT_OFF_ROUNDS: u32 = 4;
 /// How many discovery intervals pass before an interface without a carrier counts as cut off from its LAN. If the whole switch restarts,
 /// the other nodes need that time to report their own carrier loss.
 const CUT_OFF_ROUNDS_WHILE_DOWN: u32 = 3;
-/// For how many intervals between discovery broadcasts a frame from another local interface proves that both are on one LAN.
+/// A frame from another local interface proves that both interfaces are on one LAN. The proof expires after this many LAN discovery
+/// broadcasts.
 const SIBLING_LIFETIME_PERIODS: u64 = 3;
 
 /// The host's configuration of a LAN-facing interface.
@@ -230,8 +231,8 @@ impl Interface {
     ) -> Option<LinkState> {
         let peers = self.peers(all);
         let own = self.reachability(&peers, round);
-        // One subnet may span two separate LANs, as at two sites. So an interface that reaches any host is compared only with nodes seen on
-        // it.
+        // One subnet may span two separate LANs, as at two sites. So if any host replies on this interface, compare its reachability only
+        // with nodes whose frames have arrived on it.
         let is_comparable = |p| own < Reachability::Hosts || self.neighbours.contains(p);
         let is_better = |p: RemoteLink<'_>| p.is_up && p.link.reachability > own;
         let mut better = peers
@@ -241,8 +242,8 @@ impl Interface {
         if better.peek().is_none() {
             self.behind = 0;
         } else if is_new_round && better.any(|p| all.is_up_to_date(p.member)) {
-            // Count this interface as worse only against nodes that reported after its fault: an older report may hide that they have the
-            // fault too.
+            // Another node reaches more of this LAN than this interface does. That node's report is up to date, so it does not share the
+            // fault.
             self.behind = self.behind.saturating_add(1);
         }
         let matters = !self.link.addresses.is_empty() || !self.neighbours.is_empty();
@@ -275,7 +276,7 @@ impl Interface {
             .number
             .saturating_sub(SIBLING_LIFETIME_PERIODS * round.period);
         self.siblings.age(oldest);
-        // If two interfaces both reach members but not each other, they are now on different LANs.
+        // If this interface and a silent remote one both get replies from other nodes, both work, so they must now be on different LANs.
         let is_connected = self.last_reply(&self.peers(all)) >= Some(oldest);
         let has_moved = |(member, index): &NeighbourId| {
             let mut links = all.links();
@@ -320,8 +321,8 @@ impl Interface {
         questions
     }
 
-    /// The IPs to probe by ARP or NDP when hello (LAN discovery) frames go unanswered. If a node has just replied, only its IP. Otherwise
-    /// the next node's IP, plus the LAN host that has just replied or, failing that, all candidate hosts.
+    /// The IPs to probe by ARP or NDP when hello (LAN discovery) frames go unanswered. Prefers a node that has just replied. Otherwise
+    /// tries the nodes in turn, together with other hosts on the LAN.
     fn fallback(&self, peers: &[RemoteLink<'_>], round: Round) -> Vec<IpAddr> {
         let just_now = |answer: Option<(IpAddr, u64)>| {
             answer.and_then(|(address, at)| (round.number <= at + 1).then_some(address))

@@ -16,7 +16,7 @@ use crate::ownership::wire::codec::{DecodeError, Reader, Writer};
 const HEADER_BYTES: usize = 18;
 /// The size of the fixed fields after the interface list in a node's report: the adjacency count, [`Steering`] and the forwarding method.
 const TRAILER_BYTES: usize = 3;
-/// The direct forwarding version whose interface reports carry [`KeptFlows`].
+/// The version of the direct server return protocol in which nodes also report the existing flows that they still serve ([`KeptFlows`]).
 const KEPT_FLOWS: u8 = 2;
 /// The maximum size of the optional fields in a node's interface report: the direct forwarding version, the three fields of [`KeptFlows`],
 /// and the bit mask of BGP routers.
@@ -32,7 +32,7 @@ const ADJACENCY_BYTES: usize = 14;
 /// The maximum number of subnets per interface reported to other members.
 pub(super) const MAX_SUBNETS: usize = 8;
 
-/// The best class of neighbour that replies on an interface. A greater value is better.
+/// Who replies to LAN discovery on an interface, ordered from worst (interface down) to best (other cluster nodes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reachability {
     /// The interface is down, or has no socket.

@@ -109,8 +109,8 @@ impl Neighbours {
         self.contains(remote) || self.former.contains_key(&id(remote))
     }
 
-    /// Whether `remote` should reply on this interface. Neighbours known only from their own reports count only while none is seen
-    /// directly.
+    /// Whether another node's interface, `remote`, is expected on this LAN: its frames have arrived here or, if no neighbour is known yet,
+    /// it reports having seen this interface.
     pub(super) fn expects(&self, remote: RemoteLink<'_>) -> bool {
         self.contains(remote) || self.is_empty() && self.former.contains_key(&id(remote))
     }

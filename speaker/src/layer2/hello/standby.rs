@@ -42,7 +42,8 @@ fn has_failed(first: &Interface, standby: &Interface, all: &Database, oldest_rou
     if first.link().is_open {
         return !all.reaches_members(first.link().index) && !first.is_sibling_of(standby);
     }
-    // If node-to-node traffic used the failed interface, `is_up` is stale. So also check whether the peer's hello frames have stopped.
+    // A peer's `is_up` flag is outdated if its reports arrived over the local interface that failed. So also check whether the peer's hello
+    // (LAN discovery) frames have stopped on the spare interface.
     let is_gone = |peer: &RemoteLink<'_>| {
         !peer.is_up || standby.neighbours().has_stopped(*peer, oldest_round)
     };

@@ -19,13 +19,13 @@ pub(crate) type Allowed<'a> = Option<&'a BTreeSet<String>>;
 /// Maps interfaces to LANs. Changes only when cabling, an interface IP or a switch changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
-    /// The subnets of all members, each with the names of the interfaces that have it.
+    /// Maps each subnet in which at least one node has an IP to the names of the interfaces, on any node, with an IP in that subnet.
     pub subnets: BTreeMap<IpNet, BTreeSet<String>>,
-    /// The subnets on the LAN of each interface of this node, by index.
+    /// Maps each local interface index to the subnets on that interface's LAN.
     pub lans: BTreeMap<u32, Vec<IpNet>>,
     /// The interfaces of this node that are cut off from their LAN.
     pub cut_off: BTreeSet<u32>,
-    /// Pairs of this node's interfaces on one LAN, the better one first.
+    /// The index pairs of local interfaces that share a LAN. The first of each pair is preferred for announcing VIPs.
     pub siblings: BTreeSet<(u32, u32)>,
     /// The members, including this node, that are cut off from a LAN that another member reaches, each with the interface name.
     pub lost: BTreeSet<(NodeName, String)>,
@@ -81,7 +81,8 @@ impl Topology {
     }
 }
 
-/// Computes the topology. `primary` is the interface with this node's member IP. Hellos from before `oldest_round` no longer count.
+/// Computes which interfaces lead to which LAN. `primary` is the interface for node-to-node traffic. Discovery frames from before interval
+/// `oldest_round` are ignored.
 pub(super) fn topology(
     me: &NodeName,
     interfaces: &BTreeMap<u32, Interface>,

@@ -115,7 +115,7 @@ pub(crate) fn has_family(links: &HostSnapshot, link: &Link, addr: IpAddr) -> boo
     addr.is_ipv4() || own.any(|a| a.net.addr().is_ipv6())
 }
 
-/// The interface with this node's member IP, if it is down. The interface may have lost the IP with its carrier.
+/// The interface for node-to-node traffic, if it is down. `own` is this node's IP, which the interface may have lost with its carrier.
 pub(crate) fn without_carrier(links: &HostSnapshot, own: Option<IpAddr>) -> Option<&Link> {
     let own = own?;
     let has_it = |link: &&Link| links.addresses(link.index).any(|a| a.net.addr() == own);

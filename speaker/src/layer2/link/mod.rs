@@ -10,5 +10,5 @@ pub use choose::Patterns;
 
 pub use crate::compat::link::{Link, LinkAddress, LinkChange, Links, monitor, reverse, state};
 
-// `api` and `host` do not depend on each other, so both define the route metric that marks lingering VIPs.
+// Two independent crates define the metric that marks VIPs left on an interface during an agent restart. The values must match.
 const _: () = assert!(ferrolb_api::ownership::LINGER_METRIC == ferrolb_host::LINGER_METRIC);

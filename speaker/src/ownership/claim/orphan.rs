@@ -20,14 +20,14 @@ pub(crate) struct Orphan {
     /// The VIP never had an owner, or no node could take it for a while. Choosing an owner may then wait until all nodes know the VIP.
     /// Otherwise the first node to learn of such VIPs would get them all.
     fresh: bool,
-    /// All alive members could take the VIP, so placement need not wait.
+    /// Every alive node is already eligible for the VIP, so choosing its owner need not wait for more candidates.
     everyone: bool,
     /// Set if the current owner still announces the VIP: how long a better node must be available before the VIP moves.
     moves_after: Option<Duration>,
-    /// The VIP's owner is draining, and so was every other node. The drain may end for all nodes together, so placement waits rather than
-    /// give every VIP to the first node that returns.
+    /// All nodes, including the VIP's owner, were draining at once. Moving the VIP is then delayed, so that the first node to stop draining
+    /// does not get every VIP.
     stranded: bool,
-    /// The VIP's owner is alive but resynchronising. Placement waits a moment, because the owner recovers quickly from a short outage.
+    /// The VIP's owner is alive but rejoining the cluster. Choosing a new owner is delayed briefly, because rejoining is usually quick.
     claimant_has_reset: bool,
 }
 
@@ -69,7 +69,7 @@ impl Orphan {
         self.moves_after.is_some()
     }
 
-    /// Sets the delay before a planned move. A different delay restarts the placement timer.
+    /// Sets how long a better node must be available before the VIP moves from its working owner. A changed value restarts the wait.
     pub(crate) fn set_moves_after(&mut self, wait: Option<Duration>) {
         if self.moves_after != wait {
             self.moves_after = wait;
@@ -78,7 +78,7 @@ impl Orphan {
         }
     }
 
-    /// Records which members can take the VIP. The placement timer restarts whenever none can.
+    /// Records whether any or all nodes can take the VIP. The wait before choosing its owner restarts whenever no node can.
     pub(crate) fn update(&mut self, takers: Availability, now: Duration) {
         self.everyone = takers.everyone;
         self.claimant_has_reset = takers.claimant_has_reset;

@@ -61,7 +61,7 @@ impl Claims {
         self.by_node.get(node).into_iter().flatten()
     }
 
-    /// The VIPs that `node` claims: first those after `last`, then all from the start.
+    /// The VIPs that `node` owns, for round-robin use: yields those greater than `last`, then wraps around and yields all of them.
     pub(crate) fn after(
         &self,
         node: &NodeName,

@@ -12,8 +12,8 @@ use std::time::Duration;
 const RESOLUTION_TIME: Duration = Duration::from_secs(3);
 /// How long after a member's last packet the kernel is assumed to know its MAC address.
 const PRESENCE_TIME: Duration = Duration::from_secs(5);
-/// Packets to an unresponsive node trigger ARP requests. So one such node is contacted at a time per this many frames per second of
-/// `--arp-rate-limit`.
+/// The share of `--arp-rate-limit`, in frames per second, needed per unresponsive node that is contacted at a time. Packets to such a node
+/// make the kernel send ARP requests.
 const FRAMES_PER_MEMBER: u32 = 10;
 
 #[derive(Debug, Default)]
@@ -24,8 +24,8 @@ pub(super) struct AbsentMembers {
 }
 
 impl AbsentMembers {
-    /// Chooses the absent members that the ARP limit allows contacting now. `members`: the other members on the LAN, each with whether it
-    /// is live.
+    /// Chooses which unresponsive nodes may be contacted now, so that the resulting ARP requests stay within `limit` per second. `members`:
+    /// the IP of each other node on the LAN, and whether that node is live.
     pub(super) fn renew(
         &mut self,
         members: impl Iterator<Item = (IpAddr, bool)>,

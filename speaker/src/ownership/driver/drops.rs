@@ -14,7 +14,7 @@ use crate::problem::{Problem, Rejected};
 /// How long a report of dropped datagrams stays in the status. It is made at most once a minute.
 const REPORT_LIFETIME: Duration = Duration::from_secs(120);
 
-/// The count of rejected datagrams on the member port, and the reports about them.
+/// Counts the datagrams rejected on the node-to-node UDP port, and stores the resulting status problems.
 #[derive(Debug, Default)]
 pub(super) struct Drops {
     count: u64,

@@ -13,7 +13,7 @@ use crate::snapshot;
 /// How long messages to or from an alive member may be lost before this is reported: some messages are lost on any network.
 const PARTITION_REPORT_DELAY: Duration = Duration::from_secs(5);
 
-/// The membership health that was last logged or detected.
+/// Tracks node liveness and partitions, so that changes can be logged and reported as problems.
 #[derive(Debug)]
 pub(super) struct Health {
     port: u16,

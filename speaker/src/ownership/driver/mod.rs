@@ -37,7 +37,7 @@ pub fn clock() -> Clock {
     }
 }
 
-/// An input received on the member socket.
+/// An input from the UDP socket on which nodes exchange heartbeats and VIP ownership messages.
 #[derive(Debug)]
 pub(crate) enum Received {
     /// An event for [`Ownership::step`].
@@ -177,7 +177,7 @@ impl Ownership {
         self.socket.readable().await;
     }
 
-    /// Reads the members' socket without waiting.
+    /// Reads the next message or error from the node-to-node UDP socket, without blocking. `None` if nothing is queued.
     pub(crate) fn receive(&mut self) -> Option<Received> {
         Some(match self.socket.receive()? {
             Heard::Message(from, message) => {
@@ -218,7 +218,8 @@ impl Ownership {
         self.socket.pong().await
     }
 
-    /// Chooses the absent members that the ARP limit allows contacting now. `needs_arp` says whether an IP is on a LAN of this node.
+    /// Chooses which unresponsive nodes may be contacted now, so that the resulting ARP requests stay within `limit` per second.
+    /// `needs_arp` says whether an IP is on a LAN of this node.
     pub(crate) fn limit_arp(&mut self, limit: NonZeroU32, needs_arp: impl Fn(IpAddr) -> bool) {
         let members = self.members.all().iter().filter_map(|(name, address)| {
             Some((
@@ -229,14 +230,15 @@ impl Ownership {
         self.absent.renew(members, limit, crate::clock::now());
     }
 
-    /// Records a packet from this node, which exempts it from the limit on contacting unresponsive nodes under `--arp-rate-limit`.
+    /// Records that a packet from `member` arrived, which exempts that node from the `--arp-rate-limit` cap on contacting unresponsive
+    /// nodes.
     pub(crate) fn heard(&mut self, member: &NodeName) {
         if let Some(address) = self.members.address(member) {
             self.absent.heard(address, crate::clock::now());
         }
     }
 
-    /// Whether the limit for ARP allows a packet to the member with this address, or to its pods.
+    /// Whether the node with this IP, or its pods, may be pinged now. With `--arp-rate-limit`, unresponsive nodes are pinged in turns.
     pub(crate) fn may_probe(&self, member: IpAddr) -> bool {
         self.absent.may_probe(member)
     }
@@ -257,7 +259,7 @@ impl Ownership {
         self.socket.send(to, &Message::LinkStates(payload), true);
     }
 
-    /// Starts a rotation to a new member key.
+    /// Starts rotating the shared key that encrypts node-to-node messages to `key`.
     pub(crate) fn set_key(&mut self, key: Key) {
         self.rotation = Some(KeyRotation::begin(crate::clock::now()));
         self.socket.begin_rotation(key);

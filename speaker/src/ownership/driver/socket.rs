@@ -15,7 +15,7 @@ use crate::ownership::wire::session::Sessions;
 use crate::ownership::wire::transport::{Heard, Transport};
 use crate::problem::{BindFailure, Cause, Problem};
 
-/// The UDP and ICMP sockets for member traffic. A node without other members opens none. Packets sent while they are closed are lost.
+/// The UDP and ICMP sockets for node-to-node traffic. A single-node cluster opens none. Packets sent while the sockets are closed are lost.
 #[derive(Debug)]
 pub(super) struct MemberSocket {
     port: u16,
@@ -25,7 +25,7 @@ pub(super) struct MemberSocket {
     transport: Option<Transport>,
     failure: BindFailure,
     ping: Option<KernelPing>,
-    /// The ICMP socket for pods of the other IP family, if the kernel supports that family.
+    /// The ICMP socket for pinging pods whose IP family differs from the node IP's, if the kernel supports that family.
     other_ping: Option<KernelPing>,
 }
 

@@ -76,8 +76,8 @@ impl Addresses {
         seq: u64,
     ) {
         for claim in self.grants.acknowledged(by, seq) {
-            // The new owner has acknowledged the VIP, so stop announcing it now. The new owner's broadcast is sent only once, and may be
-            // lost.
+            // The VIP's new owner has acknowledged the handover, so this node stops announcing the VIP now. It does not wait for the new
+            // owner's broadcast of the move, which is sent only once and may be lost.
             if view.holds(&claim) && view.members().get(by).is_some_and(Member::candidate) {
                 self.withdraw(view, out, claim.addr);
             }
@@ -251,7 +251,7 @@ impl Addresses {
         self.grant(view, out, claims);
     }
 
-    /// Issues a VIP's claim for its chosen owner. Returns the claim if it must be sent to another node.
+    /// Records the chosen node as a VIP's owner. Returns the new ownership claim to send to that node, unless it is this node.
     fn issue(
         &mut self,
         view: &mut View,
@@ -261,7 +261,7 @@ impl Addresses {
     ) -> Option<ClaimEntry> {
         let slot = view.claims().get(&addr)?;
         let before = slot.claim.clone();
-        // A VIP move counts as planned only if the previous owner's messages arrive. Otherwise this node's view of the owner may be stale.
+        // A VIP move is a planned handover, and not a failover, only if this node still receives the previous owner's messages.
         let planned = before.as_ref().filter(|c| view.members().heard(&c.node));
         let claim = Claim {
             epoch: view.next_epoch(slot.highest),
@@ -272,8 +272,8 @@ impl Addresses {
         self.loans.moved(view, addr, before.as_ref(), &claim);
         view.claims_mut().set(addr, Some(claim.clone()));
         view.mark_changed();
-        // If the VIP's old owner can still serve, leave the broadcast of the move to the new owner, so that the old owner answers until
-        // then.
+        // Broadcasting a VIP move makes the old owner stop answering ARP and NDP. So if the old owner still works, only the new owner
+        // broadcasts the move, once it has taken over.
         if !owned || mine {
             out.broadcast_claim(addr);
         }

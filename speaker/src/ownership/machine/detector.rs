@@ -116,7 +116,8 @@ fn judge(view: &View, m: &Member, mine: u8) -> Option<Verdict> {
         .judge(view.timers(), m.multiplier_with(mine), view.now())
 }
 
-/// When a `Held` member, whose agent is away, is declared dead. Nodes that do not monitor it wait longer, for a death notice.
+/// When a node whose agent is away (`Held`) is declared dead. If this node does not monitor that node, it waits longer, so that the
+/// monitoring nodes decide first.
 fn hold_end(view: &View, m: &Member) -> Option<Duration> {
     (m.status == Status::Held).then(|| {
         if m.watch.is_active() {
@@ -143,7 +144,7 @@ pub(super) fn tick(view: &mut View, out: &mut Outbox, rng: &mut Rng) {
                 Verdict::Hold | Verdict::Declare => dead.push(name.clone()),
                 Verdict::Wait(_) => {}
             }
-            // A firewall may drop the member's messages while it still answers on the LAN. Repeat the probe, which may be lost.
+            // Keep probing the silent node's VIP on the LAN: a firewall may be dropping only its UDP messages, and one probe may be lost.
             if m.status == Status::Alive && m.watch.is_lan_probe_due(now) {
                 lan_probes.push(name.clone());
             }
@@ -293,7 +294,7 @@ pub(super) fn owner_answered(view: &mut View, out: &mut Outbox, node: &NodeName)
     membership::notify(view, out, node);
 }
 
-/// Resets all silence timers. Silence proves nothing while this node cannot receive or send.
+/// Restarts the heartbeat timeout of every other node. Missing heartbeats prove nothing while this node cannot receive or send.
 pub(super) fn forgive_silence(view: &mut View) {
     let now = view.now();
     for (_, m) in view.all_local_state_mut() {

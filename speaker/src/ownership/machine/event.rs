@@ -54,7 +54,7 @@ pub(crate) const CORDONED_BIT: u32 = 1 << 29;
 /// Set with [`CORDONED_BIT`] if a move would break sessions. The cordon then does not count against the VIP's current owner.
 pub(crate) const PINNED_BIT: u32 = 1 << 28;
 
-/// This node's counts of failovers, moves and false deaths since startup.
+/// This node's counts since startup of VIP failovers, planned VIP moves, and times that it was wrongly declared dead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// VIPs that this node took over because their announcer was gone or could no longer serve.
@@ -103,7 +103,7 @@ pub enum Event {
     /// A frame from another LAN host arrived, which proves that this node can receive. Needed only while [`super::Machine::listens`] is
     /// true.
     Overheard,
-    /// This member answered on the LAN for a VIP that it announces ([`Action::AskOwner`]).
+    /// The named node's heartbeats are missing, but it answered a LAN probe ([`Action::AskOwner`]) for one of its VIPs.
     OwnerAnswered(NodeName),
     /// Whether the interface for member traffic has its carrier. Initially true.
     Plugged(bool),
@@ -130,8 +130,8 @@ pub enum Event {
 }
 
 impl Event {
-    /// Whether the event only records a fact for the next tick. Such an event skips the check for a process pause, because the caller may
-    /// tick next without first reading the messages queued during the pause.
+    /// Whether the event only stores a fact for the next tick. Such an event must not trigger the recovery from a process pause, because
+    /// its caller may not read the messages queued during the pause before the next tick.
     pub(super) fn is_passive(&self) -> bool {
         matches!(
             self,
@@ -177,6 +177,6 @@ pub enum Action {
     Announce(IpAddr),
     /// This node no longer answers for the VIP.
     Withdraw(IpAddr),
-    /// The view of members or owners changed. At most once per step, and last.
+    /// Node liveness or VIP owners changed. Emitted at most once per state machine step, as the last action.
     Changed,
 }

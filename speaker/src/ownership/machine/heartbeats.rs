@@ -14,7 +14,7 @@ const MAX_PROBES_SETTLED: usize = 16;
 /// The maximum number of absent nodes probed per heartbeat while this node is joining.
 const MAX_PROBES_UNSETTLED: usize = 256;
 
-/// A joining node probes all nodes within this many heartbeats, which is half its timeout for starting without them.
+/// A joining node contacts every known node within this many heartbeat intervals: half the time that it waits before starting alone.
 const HEARTBEATS_TO_PROBE_ALL: usize = 10;
 
 #[derive(Clone, Debug)]
@@ -90,8 +90,8 @@ impl Heartbeats {
         self.probe(view, out, rng, may_be_deaf);
     }
 
-    /// All live nodes together probe an absent node once per heartbeat. A node that has just started probes every node. If there
-    /// are too many for one heartbeat, the next one continues where this one ended, so that each node gets its turn whatever its name.
+    /// Probes dead and never-seen nodes, in turns if there are many. A joining node probes all of them. Other nodes pick at random, so that
+    /// each target gets about one probe per heartbeat from the whole cluster.
     fn probe(&mut self, view: &View, out: &mut Outbox, rng: &mut Rng, may_be_deaf: bool) {
         let is_absent = |m: &Member| matches!(m.status, Status::Unknown | Status::Dead);
         let last = self.probed.take();

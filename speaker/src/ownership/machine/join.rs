@@ -40,7 +40,7 @@ struct Attempt {
     next_request: Duration,
     /// The digest of the VIP ownership claims from before the process pause, if this node was synchronised then.
     old_digest: Option<u64>,
-    /// The other rejoining nodes that had the same digest of VIP ownership claims before the pause.
+    /// The other nodes that are rejoining after a process pause, and that had recorded the same VIP owners as this node before the pause.
     agree: BTreeSet<NodeName>,
     /// The partly received ownership tables, by sender.
     transfers: BTreeMap<NodeName, Transfer>,
@@ -148,7 +148,7 @@ impl Join {
         }
     }
 
-    /// When a joining node stops waiting for an ownership table and proceeds with the claims that it has.
+    /// When a joining node stops waiting for another node to send the current VIP owners, and proceeds with the owners that it knows.
     pub(super) fn deadline(&self, view: &View) -> Option<Duration> {
         let attempt = self.attempt.as_ref()?;
         if attempt.all_slept(view) {
@@ -179,7 +179,7 @@ impl Join {
         Some(attempt.since + wait + more)
     }
 
-    /// When a joining node next requests the ownership table.
+    /// When a joining node next asks other nodes for the current VIP owners.
     pub(super) fn request_due(&self, view: &View) -> Option<Duration> {
         let attempt = self.attempt.as_ref()?;
         settled_peers(view).next().map(|_| attempt.next_request)

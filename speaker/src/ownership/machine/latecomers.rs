@@ -55,7 +55,7 @@ impl Latecomers {
         (!self.arrived.is_empty()).then(|| view.now().saturating_sub(self.last_arrival))
     }
 
-    /// Treats the late-starting members that are already available as ordinary members from now on.
+    /// Stops giving VIPs to the late-starting nodes that are already available.
     pub(super) fn forget_arrived(&mut self) {
         self.arrived.clear();
     }

@@ -91,7 +91,7 @@ pub(super) fn remove_out_of_range(
         Message::Goodbye { incarnation, .. } => fits(*incarnation, &own),
         Message::State(s) => {
             let of = |node: &NodeName| Leaper::Incarnation(node.clone());
-            // `you` holds the receiver's incarnation, but an out-of-range value is still attributed to the sender.
+            // `you` is the sender's record of this node's incarnation number. If it is out of range, report the sender as the faulty node.
             if s.you.is_some_and(|(_, said)| !fits(said, &own)) {
                 s.you = None;
             }

@@ -89,7 +89,8 @@ impl Loans {
             let is_drained = rank(&loan.lender).is_drained() && !rank(&owner.node).is_drained();
             // The deadline for returning the VIP to its former owner. A node that has already rejoined gets extra time to become ready.
             let end = loan.since + timers.down() + timers.silence * u32::from(lender.live());
-            // If the former owner died after a planned move, the move was no failover and is not reversed.
+            // If a VIP's former owner died only after handing the VIP over, the move was not a failover, so the VIP does not return to that
+            // node.
             let has_died_since = loan.fit_checks.is_none() && !lender.live() && !owner.provisional;
             if is_drained || has_died_since || now >= end {
                 return false;

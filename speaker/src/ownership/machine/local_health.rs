@@ -40,7 +40,7 @@ impl LocalHealth {
         let granted = if view.is_settled() {
             self.confirmed.max(1)
         } else {
-            // A joining node announces no VIP, so it may use the largest timeout multiplier without acknowledgement.
+            // A joining node has no VIP that could fail over during a stall, so it can tolerate the longest stall that the protocol allows.
             MAX_MULTIPLIER
         };
         view.members().known() <= 1 || stall <= view.timers().late * u32::from(granted)

@@ -26,7 +26,7 @@ pub(super) fn notify(view: &mut View, out: &mut Outbox, to: &NodeName) {
     if !m.contact.may_notify(now, gap) {
         return;
     }
-    // Report `Unknown` to a member that answers only on the LAN, so that it learns that its messages do not arrive.
+    // If a node answers LAN probes but its UDP messages are lost, send it the status `Unknown`, from which it learns of the loss.
     let status = if m.contact.is_lan_only() {
         Status::Unknown
     } else {

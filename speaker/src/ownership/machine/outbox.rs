@@ -35,7 +35,7 @@ struct Broadcasts {
     whole_list: bool,
 }
 
-/// Actions that are emitted in the current step.
+/// Messages and other actions that the VIP ownership state machine emits at once, without batching.
 impl Outbox {
     pub(super) fn push(&mut self, action: Action) {
         self.actions.push(action);
@@ -105,7 +105,7 @@ impl Outbox {
     }
 }
 
-/// Updates that are batched until the next flush.
+/// Updates for other nodes that are queued until the next flush, so that many fit in one datagram.
 impl Outbox {
     /// Queues a broadcast of this member's current status.
     pub(super) fn broadcast_member(&mut self, view: &View, node: &NodeName) {
@@ -203,7 +203,8 @@ impl Outbox {
         let mut others = Vec::new();
         for node in to {
             match view.members().get(&node) {
-                // Tell a node that it is considered dead in the same message, because liveness decides which node wins a contested VIP.
+                // If the receiver is considered dead, include that status so that it can refute it: a dead node loses every VIP ownership
+                // conflict.
                 Some(m) if m.status == Status::Dead => {
                     let mut state = state.clone();
                     state.you = Some((m.status, m.incarnation));

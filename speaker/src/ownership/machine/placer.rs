@@ -70,7 +70,7 @@ impl Placer {
         self.orphans.clear();
     }
 
-    /// Postpones all placements by `stall`, because other nodes may have placed the VIPs while this node was paused.
+    /// Delays choosing VIP owners by `stall`, the length of a process pause, because other nodes may have chosen owners meanwhile.
     pub(super) fn slept(&mut self, stall: Duration, now: Duration) {
         for orphan in self.orphans.values_mut() {
             orphan.postpone(stall, now);
@@ -194,8 +194,8 @@ impl Placer {
 fn outlook(view: &View) -> Outlook {
     let members = view.members();
     let rank = if view.is_partitioned() {
-        // In a partition, both sides could assign the same VIP. So this node takes a late turn, and first sees the other side's
-        // announcements.
+        // Nodes take turns to choose a VIP's owner. In a partition both sides could choose one, so this node takes a late turn, which gives
+        // it time to see the other side's ARP or NDP announcements.
         let first = members.iter().find(|(_, m)| m.live());
         LAST_RANK - u32::from(first.is_some_and(|(n, _)| n == view.me()))
     } else {

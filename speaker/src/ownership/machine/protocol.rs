@@ -242,7 +242,7 @@ impl Machine {
         }
         self.local_health.tick(view, out);
         out.flush(view);
-        // Send the heartbeat after the flush: its digest must not arrive before the updates that the digest covers.
+        // Send the heartbeat after the queued updates. Its state digest covers them, so receivers would otherwise see a false mismatch.
         self.send_heartbeat();
         self.view.ticked(work_is_left);
     }
@@ -529,7 +529,8 @@ impl Machine {
         self.addresses.announces(addr)
     }
 
-    /// Whether this node would yield the VIP to an unreachable member: no majority has confirmed its claim, and it reaches no majority now.
+    /// Whether this node would give the VIP up if an unreachable node announced it too. True if no majority has confirmed this node as the
+    /// owner, and this node reaches no majority now.
     pub fn yields(&self, addr: &IpAddr) -> bool {
         let own = self.owner(addr).filter(|c| c.node == *self.me());
         !self.live_majority() && own.is_some_and(|c| c.provisional)
@@ -574,14 +575,14 @@ impl Machine {
         self.preferences.get(addr)
     }
 
-    /// All known nodes, this one included, by name.
+    /// A snapshot of each known node, including this one, sorted by name.
     pub fn members(&self) -> Vec<MemberView> {
         let recently = self.view.now().saturating_sub(self.view.timers().silence);
         self.view.members().views(recently)
     }
 
-    /// Whether this member takes part in this node's decisions: its messages arrive, or its agent has just stopped and its kernel may still
-    /// answer for its VIPs.
+    /// Whether `node` counts as reachable: its messages arrive, or its agent has just stopped and its kernel may still answer ARP and NDP
+    /// for its VIPs.
     pub fn hears_from(&self, node: &NodeName) -> bool {
         let is_recent = |until| self.view.now() < until + self.view.timers().hold;
         let member = self.view.members().get(node);
@@ -684,7 +685,7 @@ impl Machine {
         self.false_deaths + self.view.survivals()
     }
 
-    /// This node's counts of failovers, moves and false deaths since startup.
+    /// This node's counts since startup of VIP failovers, planned VIP moves, and times that it was wrongly declared dead.
     pub fn tally(&self) -> Tally {
         Tally {
             false_deaths: self.false_deaths,

@@ -22,7 +22,7 @@ use super::outbox::Outbox;
 use super::view::View;
 use crate::ownership::message::Status;
 
-/// The interval between LAN probes while no heartbeats are expected, in heartbeats.
+/// How many heartbeat intervals pass between LAN probes that test reception, while no other node sends heartbeats to this node.
 const CALL_INTERVAL_HEARTBEATS: u32 = 5;
 
 #[derive(Clone, Debug)]
@@ -95,7 +95,8 @@ impl ReceiveCheck {
         true
     }
 
-    /// Defers eligibility events during a receive failure. Returns all other events.
+    /// While this node cannot receive packets, stores changes to its announceable VIPs for later and returns `None`. Returns any other
+    /// event.
     pub(super) fn defer(&mut self, event: Event) -> Option<Event> {
         let Some(failure) = &mut self.failure else {
             return Some(event);

@@ -80,8 +80,8 @@ impl SendCheck {
         Some(notices.last + view.timers().silence)
     }
 
-    /// The notices that declare this node dead, unless they have stopped. Together, the members notify a dead node ten times a second, at
-    /// random moments.
+    /// The record of messages that declare this node dead, or `None` if none arrived recently. A node that is considered dead gets about
+    /// ten per second.
     fn recent(&self, view: &View) -> Option<DeathNotices> {
         let is_recent = |n: &DeathNotices| view.now() < n.last + view.timers().silence;
         self.notices.filter(is_recent)

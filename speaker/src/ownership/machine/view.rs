@@ -43,7 +43,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// The view of a node that has just started. Its incarnation is the wall clock.
+    /// Creates a starting node's view of the cluster. The node's incarnation number (as in SWIM) starts at the wall-clock time.
     pub(super) fn new(
         timers: Timers,
         me: NodeName,
@@ -144,7 +144,8 @@ impl View {
         self.myself().map(|m| &m.eligible)
     }
 
-    /// Whether the caller has supplied the VIPs that this node may announce. Until then, the list that other members remember is used.
+    /// Whether this agent has computed the VIPs that it may announce. Until then, other nodes' copy of its list from before a restart is
+    /// used.
     pub(super) fn has_own_list(&self) -> bool {
         self.has_own_list
     }
@@ -326,7 +327,7 @@ impl View {
         self.changed = true;
     }
 
-    /// Whether `node` may announce the VIP. A restarting node, whose eligibility list is unknown, counts as eligible for its claims.
+    /// Whether `node` may announce the VIP. A restarting node that has not reported its announceable VIPs yet may keep those that it owns.
     pub(super) fn is_eligible(&self, node: &NodeName, addr: &IpAddr) -> bool {
         let member = self.members.get(node);
         member.is_some_and(|m| m.eligible.version() == 0 || m.eligible.contains(addr))
@@ -443,7 +444,7 @@ fn clamped(clock: Clock) -> Clock {
     }
 }
 
-/// The fields of a member that decisions depend on.
+/// The parts of a node's state that affect VIP ownership and heartbeats, compared before and after an update to detect changes.
 #[derive(PartialEq)]
 struct Summary {
     status: Status,

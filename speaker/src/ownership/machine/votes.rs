@@ -150,8 +150,8 @@ impl Votes {
     }
 }
 
-/// Whether this node votes for these VIP ownership claims: each must match its own best claim. A claim to a VIP unknown here is accepted,
-/// because nodes may have different Services.
+/// Whether this node votes to confirm these VIP ownership claims: each must equal the winning claim stored here. A claim to a VIP unknown
+/// here is accepted, because nodes may have different Services.
 pub(super) fn agrees(view: &View, claims: &[ClaimEntry]) -> bool {
     let same = |c: &ClaimEntry| view.claims().get(&c.addr).is_none() || view.holds(c);
     view.is_settled() && claims.iter().all(same)

@@ -142,7 +142,7 @@ pub struct MemberView {
     pub heard: Option<Duration>,
 }
 
-/// The precedence of a member's VIP ownership claims, lowest first.
+/// A node's liveness as used to decide between two nodes that claim one VIP. A later variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
     /// The member is dead or was never seen.
@@ -275,8 +275,8 @@ impl Members {
         best.into_iter().map(|(_, n)| n.clone()).collect()
     }
 
-    /// Whether `watcher` is one of [`Members::watchers_of`]. Usually returns after a few comparisons, so calling this for every node costs
-    /// much less than n squared.
+    /// Whether node `name` sends its heartbeats to `watcher`. Cheaper than [`Members::watchers_of`]: usually returns after a few
+    /// comparisons.
     pub(crate) fn is_watcher(&self, watcher: &NodeName, name: &NodeName, hash: u64) -> bool {
         let others = |(n, m): &(&NodeName, &Member)| m.status == Status::Alive && *n != name;
         let Some((_, own)) = self.map.get_key_value(watcher).filter(others) else {

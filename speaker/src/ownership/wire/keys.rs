@@ -13,7 +13,7 @@ const MAX_KEYS: usize = 4;
 /// Identifies a key without revealing it.
 pub type KeyId = u64;
 
-/// The accepted member keys, newest last.
+/// The shared keys that are accepted for node-to-node messages, newest last.
 #[derive(Clone, Debug)]
 pub struct Keys {
     known: Vec<(KeyId, Cipher)>,

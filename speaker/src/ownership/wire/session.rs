@@ -43,7 +43,8 @@ const KEY_NOTICE: u8 = 0xff;
 /// The result of decrypting and checking a datagram.
 #[derive(Debug, Default)]
 pub struct Opened {
-    /// The datagram's sender and message, or the reason for rejecting it. `None` for an accepted challenge.
+    /// The datagram's sender and message, or the reason for rejecting it. `None` if there is nothing to deliver, as for an anti-replay
+    /// challenge.
     pub message: Option<Result<(NodeName, Message), Rejected>>,
     /// Datagrams to send back at once: an anti-replay challenge, or the messages that waited for one.
     pub replies: Option<(NodeName, Vec<Vec<u8>>)>,
