@@ -522,8 +522,7 @@ impl Node {
         }
     }
 
-    /// Delays announcing a VIP that has got its first local endpoint, until a health check shows that the external proxy serves that
-    /// endpoint.
+    /// Delays announcing a VIP that has got its first local endpoint, until the health check of the external proxy has finished.
     fn begin_health_check(&mut self, address: IpAddr) {
         if let Some(checks) = &self.checks
             && let Some(own) = self.ownership.view().members().own_address()
