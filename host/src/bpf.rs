@@ -54,7 +54,8 @@ const fn half(value: u16) -> u32 {
     u16::from_be_bytes(value.to_ne_bytes()) as u32
 }
 
-/// A filter that accepts only new nexthops and new unicast routes (`rtm_type`, byte 23), to drop the local route that each Service has.
+/// A netlink socket filter that accepts only new nexthops and new unicast routes (`rtm_type`, byte 23). Its purpose is to drop the
+/// notifications about the local routes of Service IPs.
 pub(crate) const WITHOUT_LOCAL_ROUTES: [libc::sock_filter; 7] = [
     filter(LOAD_HALF, 0, 0, 4),
     filter(IF_EQUAL, 4, 0, half(RTM_NEWNEXTHOP)),

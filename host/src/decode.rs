@@ -66,7 +66,7 @@ pub(crate) fn link(payload: &[u8]) -> Result<Option<Link>, Malformed> {
     let has = |flag: i32| link.flags & flag != 0;
     let mac = attributes.get(libc::IFLA_ADDRESS);
     let mac = mac.and_then(|octets| octets.try_into().ok()).map(Mac);
-    // With `IFLA_LINK_NETNSID`, the lower interface is in another network namespace.
+    // With `IFLA_LINK_NETNSID`, the link's parent or veth peer (`IFLA_LINK`) is in another network namespace.
     let is_local = attributes.get(libc::IFLA_LINK_NETNSID).is_none();
     let info = attributes.nested(libc::IFLA_LINKINFO);
     let data = info.nested(libc::IFLA_INFO_DATA);

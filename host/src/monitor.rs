@@ -182,9 +182,9 @@ async fn follow(
 /// Filters the interface, address and gateway changes that reach the [`Monitor`]. Does no I/O.
 struct Relay {
     addresses: Addresses,
-    /// The index of the interface whose addresses are excluded. The socket filter drops only its IPv4 addresses.
+    /// The index of the interface whose address changes are not delivered. Needed for IPv6: the BPF socket filter drops only IPv4 changes.
     skipped: Option<u32>,
-    /// The gateways delivered since the last dump began. Suppresses duplicates, because many routes share a gateway.
+    /// The gateway IPs reported since the last netlink dump began. Suppresses duplicates, because many routes share a gateway.
     gateways: BTreeSet<IpAddr>,
     /// The interface, address and gateway changes delivered while a netlink dump runs. They are replayed onto the dump, which may be older.
     during_resync: Option<Vec<LinkChange>>,

@@ -33,7 +33,7 @@ impl Addresses {
         matches!(self, Self::NotOn(name) if name == link.name)
     }
 
-    /// The index of the interface whose addresses are excluded.
+    /// Looks up the index of the interface whose addresses this filter excludes, such as `kube-ipvs0`.
     pub fn skipped(self, snapshot: &HostSnapshot) -> Option<u32> {
         let link = snapshot.iter().find(|link| self.skips(link));
         link.map(|link| link.index)

@@ -153,7 +153,7 @@ impl HostSnapshot {
         self.links.get(&index)
     }
 
-    /// All interfaces, by index.
+    /// Iterates over all interfaces in ascending order of interface index.
     pub fn iter(&self) -> impl Iterator<Item = &Link> {
         self.links.values()
     }
@@ -242,8 +242,8 @@ impl HostSnapshot {
             .map(|(index, net)| (net.addr(), *index))
     }
 
-    /// The control-plane VIPs that `ferrolb control-plane` holds on loopback. They have [`LINGER_METRIC`] like leftover
-    /// VIPs, but belong to this host.
+    /// The control-plane VIPs that `ferrolb control-plane` has assigned to loopback. They belong to this host, although they have
+    /// [`LINGER_METRIC`], which otherwise marks the VIPs that a stopping agent left behind.
     #[doc(hidden)]
     pub fn control_planes(&self) -> impl Iterator<Item = (IpAddr, u32)> + '_ {
         self.addresses(LOOPBACK)

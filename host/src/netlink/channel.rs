@@ -215,7 +215,7 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
         outcomes
     }
 
-    /// Sends one datagram of [`Channel::pipeline`] and appends its outcomes. Returns false if any request remains unanswered.
+    /// Sends one datagram of netlink requests, with retries, and appends their outcomes. Returns false if any request remains unanswered.
     fn window(
         &mut self,
         requests: &[Request<impl NetlinkSerializable>],
@@ -249,9 +249,8 @@ impl<S: Socket, E: From<Error>> Channel<S, E> {
         false
     }
 
-    /// Sends all requests in one datagram, as a transaction of nf_tables, and collects errors by index. The error of index 0
-    /// stands for the whole datagram. `requests[last]` is the last request that can be acknowledged; the first and those after
-    /// `last` are not.
+    /// Sends all requests in one datagram, as an nf_tables transaction, and returns the errors by request index. An error at index 0 (the
+    /// batch header) rejects the whole transaction. Only `requests[1..=last]` can be acknowledged.
     ///
     /// A short transaction requests an answer to every message, so a lost error never looks like success. In a long one, only the
     /// last message and the errors are answered, and the kernel's ENOBUFS reports a lost error.

@@ -84,7 +84,7 @@ impl NetlinkSocket {
         })
     }
 
-    /// Makes the kernel filter each dump as its request asks (`NETLINK_GET_STRICT_CHK`). Returns false before Linux 4.20.
+    /// Makes the kernel apply the filters in netlink dump requests (`NETLINK_GET_STRICT_CHK`). Returns false before Linux 4.20.
     pub(crate) fn filter_dumps(&mut self) -> bool {
         self.filters_dumps = self.socket.set_netlink_get_strict_chk(true).is_ok();
         self.filters_dumps

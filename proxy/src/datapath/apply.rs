@@ -108,7 +108,7 @@ const MAX_OPERATIONS_NAMED: usize = 3;
 /// Operations of one kind that failed for the same cause, such as every added IPv6 address on a kernel without IPv6.
 struct Failures {
     kind: Discriminant<Op>,
-    /// The shared error, with the operation's description removed, and the error's message.
+    /// The error that a group of failed kernel operations has in common, as a value and as text. Neither names a particular operation.
     cause: (KernelError, String),
     /// Descriptions of the first failed operations, for the error message.
     named: Vec<String>,

@@ -16,7 +16,7 @@ use crate::reconciler::{Reading, Reconciler, Resync};
 use crate::snapshot::proxy_problem;
 use crate::surroundings::Surroundings;
 
-/// The parts of a datapath that depend on how the kernel forwards.
+/// The parts of a datapath that differ between IPVS and nftables.
 pub(super) trait Backend: Send {
     type Kernel: Kernel + Inspect;
 
@@ -41,7 +41,7 @@ pub(super) trait Backend: Send {
     /// Runs the full sync that ends startup or an audit, for [`Datapath::reconcile`].
     fn sync_all(&mut self, update: Update, planner: &Planner) -> impl Future<Output = Pass> + Send;
 
-    /// Spot-checks a fixed number of programmed objects in the kernel. Returns the damage, if any.
+    /// Spot-checks a fixed number of programmed kernel objects. Returns which kind of object was flushed or replaced, if any.
     fn find_damage(&mut self) -> impl Future<Output = Result<Option<Damage>, Error>> + Send;
 
     /// Names the kernel objects that were flushed or replaced, and the likely causes, for the status.

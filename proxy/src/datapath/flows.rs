@@ -39,7 +39,8 @@ fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// The UDP and SCTP virtual servers of a plan, each with the flows that may stay. Drain deadlines carry over from `old`.
+/// Lists a Service's UDP and SCTP virtual servers, each with the endpoints and clients whose conntrack entries remain valid. Drain
+/// deadlines carry over from `old`, the previous result.
 fn allowed(
     plan: &ServicePlan,
     old: &[(FrontKey, Allowed)],
@@ -97,7 +98,7 @@ pub(super) struct FlowCleaner {
     services: BTreeMap<ObjectKey, Vec<(FrontKey, Allowed)>>,
     /// The virtual servers that have changed since the last successful sync.
     due: BTreeMap<FrontKey, Allowed>,
-    /// The TCP endpoints that this sync withdraws, each with the kind of connections to end.
+    /// The TCP conntrack entries to delete after this sync: virtual server, endpoint, and whether all connections or only failed attempts.
     endings: Vec<(FrontKey, SocketAddr, Ending)>,
     stale: Arc<Mutex<StaleEntries>>,
     /// The thread that searches conntrack for stale entries. Without one, as with the in-memory kernel, `clean` searches by itself.
@@ -180,8 +181,8 @@ impl FlowCleaner {
         }
     }
 
-    /// Starts deleting stale conntrack entries. `is_programmed`: the kernel has all that was planned, so no new stale flow can begin.
-    /// `applies`: whether a scheduled TCP deletion is still needed, since its endpoint may be back.
+    /// Starts deleting stale conntrack entries. If `is_programmed` is false (the sync was incomplete), the next call checks the same UDP
+    /// and SCTP virtual servers again. `applies` returns whether a scheduled TCP deletion is still needed, since its endpoint may be back.
     pub(super) async fn clean(
         &mut self,
         kernel: &mut impl Kernel,

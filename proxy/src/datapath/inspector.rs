@@ -48,7 +48,8 @@ impl Inspector {
         }
     }
 
-    /// Runs `inspect`, and clears the setting and affinity problems that have not recurred.
+    /// Inspects the kernel, and stops reporting the changed sysctls and session affinity failures that have not
+    /// recurred since the last audit.
     pub(super) async fn audit(&mut self, kernel: &mut (impl Kernel + Inspect)) {
         self.settings.clear();
         self.inspect(kernel).await;
@@ -101,7 +102,7 @@ impl Inspector {
         self.kube_proxy.problem().is_some()
     }
 
-    /// Reads the kernel's traffic counters into `held`. Returns false if the last read was too recent or this read failed.
+    /// Reads the traffic counters into `held`, the cached kernel state. Returns false if the last read was too recent or this read failed.
     pub(super) async fn read_counters(
         &mut self,
         kernel: &mut impl Inspect,
@@ -193,9 +194,8 @@ impl Inspector {
     }
 }
 
-/// The minimum age of the traffic counters before a status request reads them again. Service updates wait during a read, and the kernel
-/// restarts from the first virtual server for each part of the dump (`ip_vs_genl_dump_services`). So the interval is quadratic too: 20 s at
-/// 10,000 virtual servers.
+/// The minimum age of the traffic counters before a status request reads them again. A read blocks Service updates, and its duration is
+/// quadratic in the number of virtual servers (`ip_vs_genl_dump_services`). So the interval is quadratic too: 20 s at 10,000.
 fn counting_interval(servers: usize) -> Duration {
     let servers = u64::try_from(servers).unwrap_or(u64::MAX);
     Duration::from_nanos(servers.saturating_pow(2).saturating_mul(200))

@@ -84,8 +84,8 @@ pub trait Datapath: Send {
     /// Whether the datapath was flushed or replaced. If so, an audit follows at once. The cost does not grow with the number of Services.
     fn check(&mut self) -> impl Future<Output = bool> + Send;
 
-    /// Takes one short step in comparing all of the kernel with what was programmed. Changes are programmed between the steps. If the
-    /// datapath is known to be flushed or [needs a resync](Datapath::needs_resync), one step does it all.
+    /// Runs one short step of an audit, which compares the kernel's state with what was programmed. Service changes are programmed between
+    /// steps. If the datapath was flushed or [needs a resync](Datapath::needs_resync), one call runs the whole audit.
     fn audit(&mut self, planner: &Planner) -> impl Future<Output = Result<Audit, Error>> + Send;
 
     /// Reads counters, settings and third-party rules, so that the node's next status report is current.

@@ -65,7 +65,7 @@ fn recorded(state: &Path) -> Option<Kind> {
     all.find(|kind| name(*kind) == text.trim())
 }
 
-/// The datapath of a release without [`DATAPATH_FILE`], judged by the settings that its agent changed in any boot and has not restored.
+/// Infers the last datapath from the saved sysctls and IPVS timeouts in the state directory, for releases that wrote no [`DATAPATH_FILE`].
 fn implied_by_settings(state: &Path) -> Option<Kind> {
     let sysctls = read(state, sysctl::FILE)?;
     if sysctls.contains(sysctl::OF_IPVS) || state.join(TIMEOUTS).exists() {

@@ -77,7 +77,8 @@ pub(super) fn phases(ops: &[Op], held: &Observed) -> Option<[Vec<Op>; 3]> {
     })
 }
 
-/// The virtual servers that admit clients outside their source ranges because of `failed`. Failing to add an allowed range is safe.
+/// The virtual servers that may admit clients outside `loadBalancerSourceRanges` because the operations in `failed` were not applied. A
+/// failure to add an allowed range does not count, because it only admits fewer clients.
 pub(super) fn left_open(failed: &[Op]) -> BTreeSet<FrontKey> {
     let allows = |set: &str| Family::ALL.map(set::lballow).contains(&set);
     let failed = failed

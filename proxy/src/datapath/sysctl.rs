@@ -93,7 +93,7 @@ impl Sysctls {
         REQUIRED.iter().filter(is_needed)
     }
 
-    /// Turns IPv6 forwarding on, from now on. The error says why this node cannot serve IPv6.
+    /// Turns IPv6 forwarding on, and makes later sysctl checks keep it on. The error explains why this node cannot serve IPv6.
     pub(crate) fn prepare_ipv6(&mut self) -> Result<(), KernelError> {
         let prepared = self
             .check_ipv6()
@@ -104,7 +104,7 @@ impl Sysctls {
 
     fn check_ipv6(&self) -> Result<(), KernelError> {
         let link = if self.uses_ipvs { LINK } else { "lo" };
-        // `all/disable_ipv6` is irrelevant. The kernel refuses a route by the value of its interface (`fib6_nh_init`).
+        // Check the interface's own `disable_ipv6`, not that of `all`: only the former makes the kernel refuse a route (`fib6_nh_init`).
         let disabled = files::read(&self.net.join(format!("ipv6/conf/{link}/disable_ipv6")));
         let hint = if !self.net.join("ipv6").exists() {
             "the kernel was booted with ipv6.disable=1, or built without IPv6. Boot the node with IPv6".to_owned()
@@ -140,7 +140,8 @@ impl Sysctls {
         files::update(&path, if is_on { "1" } else { "0" })
     }
 
-    /// The recorded sysctl changes, or none if the file is unreadable. The next change then reports the error.
+    /// Loads the sysctl changes from the state file. Empty if the file is unreadable; the next attempt to change a
+    /// sysctl reports that error.
     fn changes(&self) -> Changes {
         self.record.load().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Maps clients to hash buckets, and buckets to nodes. Members of all versions must agree on both mappings.
+//! Maps clients to DSR hash buckets, and buckets to nodes. Agents of all ferrolb versions must agree on both mappings.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -48,7 +48,8 @@ pub fn owners(targets: &BTreeMap<SmolStr, u32>) -> Vec<&SmolStr> {
     owners.into_iter().flatten().collect()
 }
 
-/// The bit that represents a virtual server in [`ferrolb_api::forwarding::KeptFlows::servers`], a node's report of its remaining DSR flows.
+/// Hashes a virtual server to its bit in [`ferrolb_api::forwarding::KeptFlows::servers`], the bitmask in which a node reports the virtual
+/// servers where it still has DSR flows.
 pub(super) fn server_bit((addr, port, protocol): FrontKey) -> u64 {
     1 << (lookup3(&bytes((addr, port).into()), protocol.number().into()) % u64::BITS)
 }

@@ -27,7 +27,7 @@ struct Service {
     fronts: Vec<(FrontKey, Arc<Direct>)>,
     /// The nodes whose last endpoint was removed, each with the deadline for draining its connections.
     leaving: BTreeMap<SmolStr, Instant>,
-    /// The target nodes of each virtual server on each LAN.
+    /// The DSR target nodes of each virtual server on each LAN.
     targets: BTreeMap<Server, Targets>,
     servers: Vec<Server>,
     status: Vec<DirectStatus>,
@@ -64,7 +64,7 @@ pub(super) struct Desired {
     users: BTreeMap<Arc<Group>, usize>,
     /// The Services that get no DSR because the limit on distinct groups of target nodes (`MAX_GROUPS`) was reached.
     over_limit: BTreeSet<ObjectKey>,
-    /// When each Service must be recomputed, for example because a draining node or a former bucket owner expires.
+    /// When each Service's DSR target nodes must be chosen again, for example because a node's drain period ends.
     deadlines: BTreeSet<(Instant, ObjectKey)>,
     dirty: BTreeSet<ObjectKey>,
 }
@@ -106,7 +106,7 @@ impl Desired {
         }
     }
 
-    /// Records the virtual servers of a Service that use direct forwarding. `fronts` may be empty.
+    /// Records which of a Service's frontends (IP, protocol and port) request DSR. `fronts` is empty if none does.
     pub(super) fn set(
         &mut self,
         key: &ObjectKey,
@@ -132,7 +132,8 @@ impl Desired {
         self.dirty.insert(key.clone());
     }
 
-    /// Records the nodes that cannot reply to a client that this node can reach. `lan_to` returns this node's interface to a client.
+    /// Records which peer nodes report that their DSR replies cannot reach a client. A report counts only if this node can reach that
+    /// client: `lan_to` returns the index of this node's interface to a client IP.
     pub(super) fn set_client_routes(&mut self, lan_to: impl Fn(IpAddr) -> Option<u32>) {
         let reports = self.lans.iter().flat_map(|lans| &lans.kept);
         let clients = reports.filter_map(|(node, kept)| Some((node, kept.unanswerable?)));

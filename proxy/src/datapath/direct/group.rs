@@ -18,17 +18,17 @@ pub(super) type Server = (FrontKey, u32);
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Other {
     pub(super) mac: [u8; 6],
-    /// The hash buckets in which the peer may still have flows, although new flows go to another node.
+    /// The DSR client hash buckets in which this peer node may still have flows, although new flows go to another node.
     pub(super) kept: Buckets,
-    /// The node is unreachable. It gets only the TCP segments and ICMP errors that match no other node's flows.
+    /// Whether this peer node is unreachable. If so, DSR sends it only the TCP segments and ICMP errors that match no other node's flows.
     pub(super) has_failed: bool,
-    /// Whether SYNs from clients with session affinity skip this peer. The peer should no longer serve those clients, but its outdated
-    /// rules would accept them while its agent is down.
+    /// Whether DSR withholds SYNs from this peer node, so that its clients with session affinity move elsewhere. Needed when the peer's
+    /// agent is down, because its outdated rules would keep accepting those clients.
     pub(super) gets_no_syn: bool,
 }
 
 impl Other {
-    /// The name of the nftables map that leads to this peer during the search for the node that has a packet's flow.
+    /// The name of the nftables map that lists this peer among the nodes to try for a DSR packet of an unknown flow.
     fn map(&self) -> &'static str {
         if self.has_failed || self.gets_no_syn {
             name::ASK_FAILED

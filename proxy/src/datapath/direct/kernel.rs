@@ -44,7 +44,7 @@ impl LinuxSteeringKernel {
     }
 }
 
-/// The route of replies to a client, if they do not leave by the LAN on which its requests arrive.
+/// An asymmetric route to a DSR client: replies do not leave by the LAN on which the client's requests arrive.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReturnRoute {
     /// The index of the route's output interface, or `None` if there is no route.

@@ -42,8 +42,8 @@ use group::Server;
 use kernel::probe::ProbeSocket;
 use table::SteeringTable;
 
-/// An IPVS or nftables datapath with direct forwarding (DSR) in front of it. The datapath preserves the client source IP only while it is
-/// programmed as a DSR target, so it is updated before the DSR rules make this node a target, and after they stop doing so.
+/// Wraps an IPVS or nftables datapath with direct forwarding (DSR). The inner datapath must preserve the client source IP whenever DSR
+/// steers packets to this node, so it is updated before this node becomes a DSR target, and after this node stops being one.
 #[derive(Debug)]
 pub struct Steered<D> {
     datapath: D,
@@ -87,7 +87,7 @@ impl<D: Datapath> Steered<D> {
         self
     }
 
-    /// Sets the channel that notifies the liveness tracker when a Suspect or Down peer returns a path probe.
+    /// Sets the channel that notifies the failure detector when a peer node that is considered Suspect or Down returns a layer 2 probe.
     pub(crate) fn with_probe_results(mut self, results: mpsc::Sender<PathProbe>) -> Self {
         self.probe_results = Some(results);
         self
@@ -143,7 +143,8 @@ impl<D: Datapath> Steered<D> {
         servers
     }
 
-    /// Whether a virtual server's DSR rules may change before the datapath: true if it uses DSR and this node is not becoming a target.
+    /// Whether a virtual server's DSR rules may be updated before the IPVS or nftables datapath is synced. True if the virtual server uses
+    /// DSR, unless this node is just becoming one of its DSR targets.
     fn can_precede_datapath(&self, server: &Server) -> bool {
         let was_target = |table: &SteeringTable| table.has_target(*server, self.desired.me());
         self.desired.steers_away(server)
@@ -176,7 +177,8 @@ impl<D: Datapath> Steered<D> {
         rest
     }
 
-    /// Programs DSR for the remaining virtual servers. Returns `pass`, the datapath's sync result, marked incomplete if DSR failed.
+    /// Programs the DSR changes that had to wait for the datapath's sync. Returns `pass`, that sync's result, marked
+    /// incomplete if DSR failed.
     async fn steer(
         &mut self,
         mut servers: BTreeSet<Server>,

@@ -1,5 +1,5 @@
-//! Tracks which members return this node's probes. A returned probe shows that the LAN carries steered packets both ways and that the
-//! member's kernel steers, whether or not its agent runs. Liveness comes from the peer table. Pure.
+//! Tracks which peer nodes return this node's layer 2 probes. A returned probe shows that the LAN carries DSR packets both ways and that
+//! the peer's DSR rules work, whether or not its agent runs. Node liveness is an input. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -17,7 +17,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// After this many consecutive lost probes, the layer 2 path to a peer becomes `Lossy`, or `Failed` if it has never worked. Probes are
 /// counted rather than timed, so a stall on this node causes no failure.
 const MAX_LOST_PROBES: u8 = 5;
-/// A layer 2 path that loses all probes is marked Failed after this time, unless its peer is Suspect.
+/// How long a peer node may lose all layer 2 probes before its path is marked Failed. The timer restarts while the node
+/// itself is suspected to be down.
 pub(super) const MAX_LOSSY_TIME: Duration = Duration::from_secs(5);
 /// The maximum number of path probes sent to peer nodes at once, so that a large cluster does not flood its LAN.
 const MAX_PROBES_PER_STEP: usize = 32;
@@ -37,19 +38,21 @@ pub(super) enum State {
     Failed,
 }
 
-/// The layer 2 path to a member over one interface.
+/// The state of the layer 2 path to a peer node over one interface.
 #[derive(Debug)]
 pub(super) struct Path {
     mac: [u8; 6],
     state: State,
-    /// Whether the peer's kernel returns probes. False for steering protocol version 1, where only the peer's agent reports DSR support.
+    /// Whether the peer node's nftables rules send layer 2 probes back. False for a peer with DSR protocol version 1, which is not probed.
     returns_packets: bool,
     is_current: bool,
-    /// The number of probes sent since the last one returned.
+    /// The number of layer 2 probes sent to the peer node since it last returned one.
     sent: u8,
-    /// Whether the peer was Up when the last probe was sent. If so, that probe's return may predate a failure, and proves no recovery.
+    /// Whether the peer node was considered Up when it was last probed. If so, the probe may have returned just before the node failed, so
+    /// the probe does not count as a sign of recovery.
     was_up: bool,
-    /// How many more probes are sent at the short interval, because the member's agent has come or gone, or its MAC address has changed.
+    /// How many more layer 2 probes a peer node gets at the short retry interval, after its agent started or stopped or
+    /// its MAC address changed.
     fast_probes_left: u8,
     /// The nftables counter of the path probes that this peer has returned, as last read.
     count: u64,
@@ -88,7 +91,8 @@ impl Paths {
             .map(|((interface, node), path)| (*interface, node, path))
     }
 
-    /// Rebuilds the paths to peers from `lans`. A silent peer keeps its last MAC address, or the one that the previous agent stored.
+    /// Rebuilds the layer 2 paths to peer nodes from `lans`. A peer that no longer advertises a MAC address keeps its last known one, which
+    /// may have been stored by this node's previous agent.
     pub(super) fn set_lans(
         &mut self,
         lans: &Lans,

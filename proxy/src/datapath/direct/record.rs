@@ -19,7 +19,7 @@ use crate::datapath::kernel::Observed;
 use crate::linux::Op;
 use crate::linux::nft::rule::{Element, ElementKey, Key, Value};
 
-/// The nftables sets and maps that are keyed by the number of a group of target nodes.
+/// The nftables sets and maps that are keyed by the ID of a group of DSR target nodes.
 const GROUP_SETS: [&str; 7] = [
     name::FIRST,
     name::NEXT,
@@ -81,7 +81,8 @@ impl Adopted {
             .is_some()
     }
 
-    /// Whether the node with `mac` was a target of a virtual server, and the hash buckets in which the node may have had flows.
+    /// Looks up the node with `mac` in the previous agent's DSR table. Returns whether the node was a target of `server`, and the client
+    /// hash buckets in which the node may have had flows.
     pub(super) fn node(&self, server: Server, mac: [u8; 6]) -> (bool, Buckets) {
         let of = |number| {
             self.nodes
@@ -99,7 +100,8 @@ fn path_key(interface: u32, node: &str) -> [Key; 2] {
     ]
 }
 
-/// The decremented TTL for a packet's first DSR hop. Skips the values that steering protocol version 1 uses as marks.
+/// The reduced TTL that a client's packet gets when DSR sends it to another node. Avoids the TTL values that version 1 of the DSR protocol
+/// uses as signals between nodes.
 fn lowered(ttl: u8) -> u8 {
     if ttl.abs_diff(SECOND_CHANCE_TTL) <= 2 {
         SECOND_CHANCE_TTL - 3
@@ -111,7 +113,8 @@ fn lowered(ttl: u8) -> u8 {
 #[derive(Debug, Default)]
 pub(super) struct Record {
     held: Observed,
-    /// The groups of target nodes, by number. `None` marks a group read from the kernel that no virtual server has requested yet.
+    /// The groups of DSR target nodes in nftables, by ID. `None`: the group was read from the kernel, and no virtual
+    /// server has requested it yet.
     groups: BTreeMap<u32, Option<Arc<Group>>>,
 }
 
@@ -193,7 +196,7 @@ impl Record {
             .collect()
     }
 
-    /// The number of a virtual server's group of target nodes, or `None` if the virtual server is not programmed.
+    /// The ID of a virtual server's group of DSR target nodes, or `None` if the virtual server is not programmed.
     pub(super) fn number(&self, server: Server) -> Option<u32> {
         match self
             .held

@@ -48,7 +48,8 @@ pub(super) struct NewlyIdle {
 }
 
 impl NewlyIdle {
-    /// `timeout` is conntrack's TCP timeout in seconds. `since` is the time since all idle connections' records were extended, if ever.
+    /// Creates a filter for connections that became idle within the last `since`, or at any time if `None`. `timeout` is conntrack's
+    /// timeout for established TCP connections, in seconds.
     pub(super) fn new(timeout: u32, since: Option<Duration>) -> Self {
         let since = since
             .and_then(|since| since.as_secs().try_into().ok())
@@ -60,8 +61,8 @@ impl NewlyIdle {
         }
     }
 
-    /// Whether the connection recently became idle. If the entry's remaining time exceeds conntrack's timeout, the timeout was lowered
-    /// since the last packet, and the idle time is taken to be the maximum.
+    /// Whether the connection recently became idle. Its idle time is conntrack's configured timeout minus the entry's remaining time, or
+    /// `u32::MAX` if that is negative because the configured timeout was lowered.
     fn contains(&self, entry: &Entry) -> bool {
         self.idle_seconds
             .contains(&self.timeout.checked_sub(entry.expires).unwrap_or(u32::MAX))
@@ -81,7 +82,7 @@ pub(super) struct Review {
     counts: BTreeMap<&'static str, u32>,
 }
 
-/// The client's hash bucket, or `None` if this node owns the bucket or does not steer the virtual server.
+/// The client's DSR hash bucket, or `None` if the bucket is assigned to this node or the virtual server does not use DSR here.
 fn foreign_bucket(owned: &Owned, (front, client): Connection) -> Option<usize> {
     let (own, by_address) = owned.get(&front)?;
     Some(bucket(client.ip(), (!by_address).then_some(client.port())))
@@ -125,7 +126,8 @@ impl Review {
         self.keep(connection, owned);
     }
 
-    /// Notes that this node still serves a flow or affinity client in another node's hash bucket. Ignores this node's own buckets.
+    /// Records that this node still serves a DSR connection whose client now hashes to another node. Does nothing if
+    /// the client hashes here.
     pub(super) fn keep(&mut self, connection: Connection, owned: &Owned) {
         if let Some(bucket) = foreign_bucket(owned, connection) {
             self.kept.servers |= server_bit(connection.0);
@@ -151,7 +153,8 @@ impl Review {
         ]
     }
 
-    /// Assumes that this node has affinity clients in all other nodes' hash buckets. Used when there are too many clients to list.
+    /// Records that this node may have clients with session affinity in every DSR hash bucket that is assigned to another node. Used when
+    /// there are too many clients to list.
     pub(super) fn keep_all_clients(&mut self, owned: &Owned) {
         for (front, (own, _)) in owned.iter().filter(|(_, (_, has_affinity))| *has_affinity) {
             for bucket in (0..BUCKETS as usize).filter(|bucket| !own.contains(*bucket)) {

@@ -26,10 +26,10 @@ use crate::linux::sysctl::of_conntrack;
 use crate::losses::Replies;
 use crate::plan::FrontKey;
 
-/// The interval between conntrack scans: short after a change or while this node has flows in other nodes' hash buckets, otherwise long.
+/// The interval between conntrack scans after a change of DSR targets, and while this node serves flows whose clients hash to other nodes.
 const SHORT_REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 const LONG_REVIEW_INTERVAL: Duration = Duration::from_secs(30);
-/// Each conntrack entry adds this to the interval between conntrack scans, up to `EXTENSION_INTERVAL` in all.
+/// How much the interval between conntrack scans grows per conntrack entry. The growth is capped at `EXTENSION_INTERVAL`.
 const INTERVAL_PER_ENTRY: Duration = Duration::from_millis(2);
 /// How often the timeouts of idle connections' DSR flow records (nftables set elements) are extended.
 const EXTENSION_INTERVAL: Duration = Duration::from_secs(MIN_IDLE_SECONDS as u64);
@@ -139,7 +139,7 @@ impl Reviewer {
         }
     }
 
-    /// The number of connections in the fullest flow record set at the last conntrack scan.
+    /// The number of connections in the fullest nftables set of DSR flows, as of the last conntrack scan.
     pub(super) fn most_records(&self) -> u32 {
         lock(&self.shared).most_records
     }
@@ -157,13 +157,13 @@ struct Thread {
     flows: Flows,
     ended: DestroyEvents,
     records: Records,
-    /// This node's hash buckets for each virtual server at the last conntrack scan.
+    /// The DSR client hash buckets that were assigned to this node at the last conntrack scan, for each virtual server.
     owned: Owned,
     /// Every virtual server that has ever used DSR, because its flow records stay in the nftables sets after DSR is turned off.
     recorded: BTreeSet<FrontKey>,
     replies: Replies,
-    /// A client that this node cannot reply to, and the route's output interface. Cleared only by a route change: this node gets no DSR
-    /// traffic meanwhile, so no connection could show a recovery.
+    /// A DSR client that this node's replies do not reach, and the output interface of the route to that client. Cleared only by a route
+    /// change: while this field is set, peers send no DSR traffic here, so no connection could show a recovery.
     unanswerable: Option<(IpAddr, Option<u32>)>,
     /// When the timeouts of the DSR flow records of idle connections were last extended, and conntrack's timeout at that time.
     extended: Option<(Instant, u32)>,
@@ -200,7 +200,8 @@ impl Thread {
                 tracing::warn!(%error, "cannot compare direct forwarding flows with conntrack");
                 (KeptFlows::ALL, 0)
             });
-            // Peers that have not applied a hash bucket move yet still send new flows here, so scan conntrack again soon.
+            // After DSR clients are reassigned to another node, lagging peers still send their new flows here, so scan
+            // conntrack again soon.
             let follows_move = due == Some(earliest);
             let prolongation = (INTERVAL_PER_ENTRY * entries).min(EXTENSION_INTERVAL);
             let interval = match kept.servers {
@@ -286,7 +287,8 @@ impl Thread {
             .await
     }
 
-    /// Syncs the flow records with conntrack. Returns the other nodes' hash buckets with flows here, and the number of entries dumped.
+    /// Syncs the nftables sets of DSR flows with conntrack. Returns a summary of the flows that this node serves although their clients
+    /// hash to other nodes, and the number of conntrack entries dumped.
     async fn review(&mut self) -> Result<(KeptFlows, u32), Error> {
         let lans = Arc::clone(&lock(&self.shared).lans);
         let servers = lock(&self.shared).servers.clone();

@@ -20,21 +20,21 @@ use headers::{HEADERS, Headers};
 pub const TABLE: &str = "ferrolb_direct";
 /// The number of hash buckets over which a virtual server's clients are spread.
 pub const BUCKETS: u32 = 1024;
-/// The group number that means "no target nodes": this node accepts every packet and records new flows.
+/// The ID of the empty group of DSR target nodes. With this group, the node serves every packet itself and records new flows in nftables.
 pub(crate) const NO_GROUP: u32 = 0;
 /// The TTL with which version 1 of the DSR protocol marks a packet that is passed from node to node to find the node that has its flow.
 pub const SECOND_CHANCE_TTL: u8 = 8;
 
-/// The TTL values with which nodes signal to each other how to handle a DSR packet. The values are too low for a client's packet to reach a
-/// pod on another node.
+/// The TTL values with which nodes signal to each other how to handle a DSR packet. The signals do not clash with real traffic: a client's
+/// packet with such a low TTL would expire before it reached a pod on another node.
 pub(crate) mod ttl {
     /// The TTL that tells the receiving node to serve a DSR packet if it has the flow, and otherwise to send the packet back.
     pub(crate) const ASKED: u32 = 0;
     pub(crate) const RETURNED: u32 = 1;
     /// The TTL that tells the receiving node to serve a DSR packet, whether or not it has the flow.
     pub(crate) const LAST_HOP: u32 = 2;
-    /// The TTL that the serving node gives a DSR packet in place of a low signalling TTL. No client's packet arrives with this TTL, so the
-    /// hand-back rules recognise the packet, and do not offer it to the VIP's previous owners.
+    /// The TTL that the serving node gives a DSR packet that arrived with a low TTL as a signal from a peer. No client's packet arrives
+    /// with this value, so the rules that pass unknown connections to a VIP's previous owner can recognise DSR packets and skip them.
     pub(crate) const RESTORED: u32 = 72;
 }
 
@@ -46,8 +46,8 @@ pub(crate) const PROBE_SOURCE_6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 
 pub(crate) const MAX_RECORDS: u32 = 1 << 20;
 /// The longest timeout of an idle TCP connection's flow record, in seconds. It is conntrack's default.
 pub const TCP_TIMEOUT: u32 = 5 * 24 * 3600;
-/// The timeout of a TCP flow record until the agent finds the connection idle in conntrack. It is shorter, because the rules also record
-/// packets that a firewall drops later.
+/// The initial timeout of a TCP connection in the nftables set of DSR flows, in seconds. The agent extends it for idle connections that
+/// conntrack confirms. It is below conntrack's timeout, because the rules also record packets that a firewall drops later.
 pub(crate) const TCP_UNCONFIRMED_TIMEOUT: u32 = 3600;
 const TCP_RESET_TIMEOUT: u32 = 10;
 const TCP_OPEN_OR_CLOSE_TIMEOUT: u32 = 60;

@@ -51,7 +51,7 @@ pub(super) struct SteeringTable<S = NetlinkSocket> {
     meter: Meter,
 }
 
-/// The names of the devices with these indexes.
+/// Maps each interface index in `indexes` to its name, for the interfaces that belong to `lans`.
 fn used_devices<'a>(lans: &'a Lans, indexes: &BTreeSet<u32>) -> BTreeMap<u32, &'a str> {
     let all = lans.interfaces.iter().flat_map(Lan::devices);
     all.filter(|(index, _)| indexes.contains(index)).collect()
@@ -82,7 +82,8 @@ impl<S: Socket> SteeringTable<S> {
         Ok(Adopted::new(self.table.record().held().clone()))
     }
 
-    /// When the next probe, removal or drain deadline is due. `None` after an error, because the next audit retries.
+    /// When DSR next has timed work: probing peers, removing unused nftables elements or ending a drain. `None` after a kernel error,
+    /// because the periodic audit retries instead.
     pub(super) fn next_deadline(&self, desired: &Desired) -> Option<Instant> {
         self.retired
             .values()
@@ -155,14 +156,15 @@ impl<S: Socket> SteeringTable<S> {
         self.postponed.is_some() && self.table.is_trusted()
     }
 
-    /// Returns the kernel's errors and a warning about nearly full flow record sets. Also sets the usage metric.
+    /// Returns the errors from programming DSR, and a warning if an nftables set of DSR flows is nearly full. Also sets the usage metric.
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         let records = self.reviewer.as_ref().map_or(0, Reviewer::most_records);
         let usage = usage::report(Table::DirectRecords, (records, MAX_RECORDS), &self.meter);
         self.table.problems().chain(usage)
     }
 
-    /// Programs the `touched` virtual servers and any work that is due. `local` has the datapath's VIPs. Returns true on success.
+    /// Programs DSR for the `touched` virtual servers, and runs due timed work. `local` has this node's Service IPs.
+    /// Returns true on success.
     pub(super) async fn sync(
         &mut self,
         desired: &Desired,
@@ -281,7 +283,7 @@ impl<S: Socket> SteeringTable<S> {
         self.table.commit(&ops).await
     }
 
-    /// Removes virtual servers. TCP connections to a VIP that is still served get the drain period first.
+    /// Removes the `gone` virtual servers from the DSR table. If a VIP is still in `local`, its open TCP connections drain first.
     async fn retire(
         &mut self,
         gone: &[Server],

@@ -18,7 +18,7 @@ use crate::datapath::ipvs::rules::affinity::remember;
 use crate::plan::direct::Direct;
 use crate::plan::{DNS, FrontKey};
 
-/// How long a node may take to report its remaining flows in hash buckets that moved to other nodes.
+/// How long a node may take to report the DSR flows that it still serves, after their clients were reassigned to other nodes.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
 /// The limit on the average number of former DSR target nodes per hash bucket, since each takes an nftables map element. Above the limit, a
 /// packet of an unknown flow is offered to all nodes instead.
@@ -27,7 +27,8 @@ const MAX_FORMER_TARGETS: u32 = 8;
 const MAX_LOAD_PERCENT: u64 = 150;
 /// How long DSR target nodes may be overloaded before a Service falls back to NAT. Long enough for a starting or recovering node to join.
 pub(super) const MAX_UNFAIR_TIME: Duration = Duration::from_secs(2);
-/// A node keeps its UDP flows and affinities for this long after its endpoints have changed while its agent is down.
+/// How long DSR keeps UDP flows and clients with session affinity on a node with outdated rules: one whose agent is down and whose
+/// endpoints have changed.
 pub(super) const MAX_OUTDATED_TIME: Duration = Duration::from_secs(5);
 
 /// The inputs for choosing DSR target nodes that all virtual servers share.
@@ -44,14 +45,15 @@ pub(super) struct Context<'a> {
     pub(super) now: Instant,
 }
 
-/// Whether a DSR virtual server's new flows look the same as its established sessions: with session affinity, or UDP other than DNS.
-/// Diverting new flows from a target node would then also move its sessions for good.
+/// Whether diverting a virtual server's new DSR flows from a node would also move that node's established sessions for good. True with
+/// session affinity, and for UDP other than DNS, because their packets do not show whether a session is new.
 fn has_hidden_sessions(((_, port, protocol), direct): (FrontKey, &Direct)) -> bool {
     direct.affinity > Some(0) || protocol == Protocol::Udp && (port, protocol) != DNS
 }
 
 impl Context<'_> {
-    /// The liveness of a node's endpoints. Suspect counts as Up for a virtual server whose sessions would otherwise move irreversibly.
+    /// The liveness of a node's endpoints, for choosing DSR targets. With session affinity or non-DNS UDP, Suspect counts as Up, because a
+    /// false alarm would move established sessions for good.
     fn liveness(&self, node: &str, server: (FrontKey, &Direct)) -> PeerState {
         match self.peers.get(node).map(|peer| peer.endpoints) {
             Some(PeerState::Suspect) if has_hidden_sessions(server) => PeerState::Up,
@@ -81,20 +83,20 @@ pub(super) struct Targets {
     programmed: BTreeMap<SmolStr, u64>,
     /// The nodes whose endpoints changed while their agent was down, each with the time until which it keeps its UDP flows and affinities.
     outdated: BTreeMap<SmolStr, Instant>,
-    /// The client hash buckets that each node previously owned, and until when the node is assumed to have flows there
-    /// without reporting them.
+    /// For each node: the DSR client hash buckets that it used to serve, and a deadline. Until the deadline, the node is assumed to have
+    /// flows in those buckets even if it reports none.
     former: BTreeMap<SmolStr, (Buckets, Instant)>,
-    /// The nodes with endpoints that were unreachable when targets were last chosen.
+    /// The nodes with endpoints that were unreachable when DSR targets were last chosen.
     unreachable: BTreeSet<SmolStr>,
-    /// When the virtual server falls back to NAT because its targets are overloaded.
+    /// When the virtual server falls back from DSR to NAT because its DSR target nodes are overloaded.
     falls_back_at: Option<Instant>,
 }
 
 pub(super) struct Decision {
     pub(super) group: Group,
-    /// The nodes that are excluded as targets, each with the reason.
+    /// The nodes that are excluded as DSR targets, each with the reason.
     pub(super) excluded: BTreeMap<SmolStr, Exclusion>,
-    /// The remaining targets would be overloaded, so the Service falls back to NAT.
+    /// Whether the Service falls back from DSR to NAT, because the usable DSR target nodes would be overloaded.
     pub(super) falls_back: bool,
 }
 
@@ -196,8 +198,8 @@ impl Targets {
         }
         self.remember(&weights, direct.affinity.is_some(), cx);
         self.remember_unreachable(server, cx);
-        // A peer may not know that this node excludes a DSR target for these reasons, and so may not report its flows in the hash buckets
-        // that moved as a result. Remember the buckets' former owners while such an exclusion lasts.
+        // Peers may disagree with this node about excluding a DSR target for the reasons below. Such a peer does not see that its clients
+        // were reassigned, and does not report their flows. So remember the clients' former nodes while the exclusion lasts.
         let may_differ = excluded.values().any(|why| {
             matches!(
                 why,
@@ -261,7 +263,8 @@ impl Targets {
         }
     }
 
-    /// Whether to fall back to NAT now. The fallback is delayed if an excluded node may be about to become a target.
+    /// Whether to fall back from DSR to NAT now. `is_unfair` means that the DSR target nodes are overloaded. The fallback is delayed if all
+    /// `excluded` nodes may soon become targets.
     fn falls_back(
         &mut self,
         is_unfair: bool,
@@ -282,8 +285,8 @@ impl Targets {
         now >= *self.falls_back_at.get_or_insert(now + delay)
     }
 
-    /// Reconstructs the former targets after a start: the targets in the previous agent's DSR table, and the bucket owners as computed
-    /// without this node.
+    /// After an agent start, reconstructs which peers may still have a virtual server's DSR flows: those in the previous agent's nftables
+    /// table, and those that clients would hash to without this node.
     fn restore_former(
         &mut self,
         (front, direct): (FrontKey, &Direct),

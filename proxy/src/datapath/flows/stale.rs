@@ -21,13 +21,13 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_micros(50);
 /// The pause between conntrack searches while DNS flows drain.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(400);
 
-/// Which flows of UDP or SCTP to a virtual server may stay. By default, none.
+/// Which UDP or SCTP conntrack entries of a virtual server remain valid. By default, none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Allowed {
     pub(super) endpoints: Arc<BTreeSet<SocketAddr>>,
     /// The source ranges of the Service. `None` allows all clients.
     pub(super) sources: Option<Arc<[IpNet]>>,
-    /// The terminating DNS endpoints, which are not in `endpoints`, each with the time until which its busy flows may stay.
+    /// The terminating DNS endpoints, each with the deadline at which even its active flows are deleted from conntrack.
     pub(super) draining: BTreeMap<SocketAddr, Instant>,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct StaleEntries {
     allowed: BTreeMap<FrontKey, Allowed>,
     endings: BTreeSet<(FrontKey, SocketAddr, Ending)>,
     not_before: BTreeMap<Protocol, Instant>,
-    /// When the virtual servers with draining DNS flows are searched again.
+    /// When conntrack is next searched for DNS flows to terminating endpoints.
     next_drain: Option<Instant>,
 }
 
@@ -131,7 +131,7 @@ impl StaleEntries {
         allowed.is_some_and(|allowed| allowed.draining.contains_key(&flow.endpoint))
     }
 
-    /// Schedules a search for the draining DNS flows, and makes those that have reached their deadline stale.
+    /// Schedules a conntrack search for DNS flows to terminating endpoints. Flows past their drain deadline become due for deletion.
     fn continue_drains(&mut self, now: Instant) {
         for (&(addr, port, protocol), allowed) in &mut self.allowed {
             if !allowed.draining.is_empty() {
@@ -197,7 +197,7 @@ impl StaleEntries {
             .values()
             .flat_map(|allowed| allowed.draining.values());
         let next_round = self.next_drain.unwrap_or(now + DRAIN_INTERVAL);
-        // A slow search must not delay the one at the deadline.
+        // Skip the next periodic conntrack search if it would still be running at a DNS drain deadline, when another search must start.
         let fits = |deadline| next_round + (now - search.began) < deadline;
         self.next_drain = deadlines
             .min()

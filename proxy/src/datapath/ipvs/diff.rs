@@ -38,7 +38,7 @@ mod tests;
 /// Hairpin elements are added before their endpoint can be chosen, and removed after it is gone.
 const HAIRPINS: [&str; 2] = [set::hairpin(Family::V4), set::hairpin(Family::V6)];
 
-/// The objects that a full pass compares: all desired objects, and all objects in the kernel that ferrolb owns.
+/// The objects that a full sync compares: all desired objects, and all objects in the kernel that ferrolb owns.
 ///
 /// ferrolb owns all addresses on `kube-ipvs0`, no matter who put them there. `excludeCIDRs` are left alone.
 pub fn full(

@@ -30,12 +30,12 @@ pub(super) struct DnsCaches {
 }
 
 impl DnsCaches {
-    /// When a cache was seen to start or stop, if that was after the last [`Self::update`].
+    /// When a node-local DNS cache was seen to start or stop. `None` once [`Self::update`] has returned that change.
     pub(super) fn changed_at(&self) -> Option<Instant> {
         self.changed_at
     }
 
-    /// Follows changes to the Services and to this node's interfaces. Returns the ClusterIPs on which a cache listens.
+    /// Returns the ClusterIPs on which a node-local DNS cache listens, after applying changes to Services and to this node's interfaces.
     pub(super) async fn update(
         &mut self,
         planner: &Planner,
@@ -53,7 +53,8 @@ impl DnsCaches {
         &self.listening
     }
 
-    /// Reads the sockets again, because the kernel has no event for a new socket. Costs nothing on a node without a cache.
+    /// Lists UDP sockets to detect a node-local DNS cache starting or stopping, for which the kernel has no event. Skipped unless a DNS
+    /// ClusterIP is on an interface other than `kube-ipvs0`.
     pub(super) async fn poll(&mut self, kernel: &mut impl Inspect) {
         if self.candidates.is_empty() {
             self.listening.clear();

@@ -124,7 +124,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
         self.lowered.set_cached(cached.clone());
     }
 
-    /// Records which schedulers are missing from the kernel, and lowers the affected Services again.
+    /// Records which IPVS schedulers are missing from the kernel, and recomputes the desired state of the affected Services.
     fn set_lacking(&mut self, lacking: BTreeSet<&'static str>, planner: &Planner) -> Touched {
         let keys = self.lowered.set_lacking(lacking).into_iter();
         let services = keys.map(|key| (key.clone(), planner.plan(&key))).collect();
@@ -174,7 +174,7 @@ impl<K: Kernel + Inspect> Ipvs<K> {
 
     async fn end_pass(&mut self, operations: usize, applied: Applied, planner: &Planner) -> Pass {
         let is_complete = applied.errors.is_empty();
-        // A successful change does not clear the errors of earlier changes.
+        // Replace the reported errors only if this sync failed: a successful incremental sync does not fix earlier failures.
         if !is_complete {
             self.reconciler.set_errors(applied.errors);
             for op in &applied.failed {
@@ -227,7 +227,8 @@ impl<K: Kernel + Inspect> Backend for Ipvs<K> {
     async fn sync_changes(&mut self, mut update: Update, planner: &Planner) -> Pass {
         self.follow_dns_caches(&mut update, planner).await;
         if self.is_starting && self.reconciler.needs_resync() {
-            // A busy kernel may not answer. Programming then continues from the cached state, and the next audit corrects any drift.
+            // Ignore a failed read of the kernel's state. Programming continues from the cached state, and the next
+            // audit corrects any drift.
             let _ = self.reconciler.read().await;
         }
         if !self.is_starting && update.ranges.is_some() {

@@ -37,7 +37,8 @@ impl Readiness {
         self.is_programmed(key) || self.partial.get(key) == Some(&family)
     }
 
-    /// Marks a Service as unprogrammed, except in its first IP family that `is_complete`. Returns true if it was programmed before.
+    /// Marks a Service as not fully programmed. The first IP family for which `is_complete` returns true still counts as served. Returns
+    /// true if the Service was fully programmed before.
     fn set_unprogrammed(
         &mut self,
         key: &ObjectKey,

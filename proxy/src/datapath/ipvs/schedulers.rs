@@ -16,13 +16,14 @@ use crate::snapshot::proxy_problem;
 
 type Names = BTreeSet<&'static str>;
 
-/// Whether the scheduler `name` has no substitute: true for round robin while it is the default.
+/// Whether there is no fallback if the IPVS scheduler `name` is missing. True only if `name` is round robin and is also the default.
 fn is_last_resort(name: &str, lowered: &Lowered) -> bool {
     let usual = lowered.usual();
     name == usual.name && usual == Scheduler::ROUND_ROBIN
 }
 
-/// Returns all missing IPVS schedulers if `applied` reveals a new one that has a substitute, and otherwise `None`.
+/// If the errors in `applied` reveal another IPVS scheduler that is missing from the kernel and has a fallback, returns the updated set of
+/// missing schedulers.
 pub(super) fn newly_missing(
     applied: &Applied,
     lowered: &Lowered,

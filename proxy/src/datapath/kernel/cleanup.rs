@@ -115,7 +115,8 @@ pub(crate) async fn remove_nat_table() -> Result<Option<BTreeSet<SocketAddr>>, K
     Ok(Some(servers.collect()))
 }
 
-/// Removes the kernel state of everything but IPVS: DSR, connection hand-back, the ruleset flush guard and the nftables datapath.
+/// Removes ferrolb's kernel state except the IPVS datapath: DSR, the rules that pass connections to a VIP's previous owner, the guard
+/// against `nft flush ruleset`, and the nftables datapath.
 pub(crate) async fn remove_all_but_ipvs(config: &LinuxConfig) -> Vec<KernelError> {
     let mut errors = Vec::from_iter(crate::datapath::direct::kernel::remove().await.err());
     errors.extend(crate::hand_back::kernel::remove().await.err());
@@ -240,7 +241,7 @@ impl IpvsRemoval {
 /// Waits up to `limit` for the connections of these virtual servers to end.
 async fn wait_until_idle(ipvs: &mut IpVs<NetlinkSocket>, ids: &[VirtualServerId], limit: Duration) {
     let deadline = Instant::now() + limit;
-    // IPVS counts neither handshakes nor UDP flows as active, so give them one interval in any case.
+    // Always wait one poll interval, so that TCP handshakes and UDP exchanges can finish: IPVS does not count them as active connections.
     sleep(DRAIN_POLL_INTERVAL).await;
     for id in ids {
         while Instant::now() < deadline && ipvs.active(*id).await.is_ok_and(|open| open > 0) {

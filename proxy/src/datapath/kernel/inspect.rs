@@ -50,7 +50,7 @@ pub struct Outcomes {
 /// The outcomes of connections, by virtual server and endpoint.
 pub type EndpointOutcomes = BTreeMap<(FrontKey, SocketAddr), Outcomes>;
 
-/// Reads the node's network environment, which is checked before the node takes a Service IP.
+/// Read-only kernel queries: the node's network environment, third-party packet filters, and connection counts.
 pub trait Inspect: Send {
     /// Reads the interface addresses, gateways, neighbour tables and listening sockets. Changes nothing, but may probe this node's networks
     /// for hosts that use the IPs in `ask`.

@@ -65,7 +65,7 @@ pub struct Memory {
     pub full_reads: usize,
     /// How often the real servers of one virtual server were read.
     pub reals_read: usize,
-    /// The number of `reads` that succeed. Later reads go unanswered.
+    /// How many dumps of the virtual servers the simulated kernel answers. Later dumps go unanswered.
     pub answered_reads: usize,
     /// How often [`Inspect::traffic`] was called.
     pub countings: usize,

@@ -105,7 +105,7 @@ pub trait Kernel: Send {
         async { true }
     }
 
-    /// A reader of conntrack for another thread, which then does the work of [`Kernel::delete_flows`].
+    /// Opens a conntrack client with which a background thread deletes stale entries. If `None`, the caller uses [`Kernel::delete_flows`].
     #[doc(hidden)]
     fn open_flows(&self) -> Option<Flows> {
         None

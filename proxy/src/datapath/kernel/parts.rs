@@ -117,8 +117,8 @@ impl<S: Socket> Parts<S> {
         })
     }
 
-    /// Returns true if the kernel's nftables elements and virtual servers match `held`, and then refreshes the counters in `held`.
-    /// Also removes the hooks that no Service needs any more.
+    /// Returns true if the kernel's nftables elements and virtual servers match `held`, the cached kernel state, and then refreshes its
+    /// traffic counters. Also removes the netfilter hooks that no Service needs any more.
     pub(crate) async fn verify_servers(
         &mut self,
         held: &mut Observed,
@@ -136,7 +136,7 @@ impl<S: Socket> Parts<S> {
         Ok(true)
     }
 
-    /// Returns true if the kernel's local Service IPs match `held`.
+    /// Returns true if the kernel's local Service IPs match `held`, the cached kernel state.
     pub(crate) async fn verify_addresses(&mut self, held: &Observed) -> Result<bool, KernelError> {
         let (addresses, astray) = self.routes.read().await?;
         Ok(addresses == held.addresses && astray == held.astray)

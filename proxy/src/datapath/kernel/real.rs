@@ -126,7 +126,8 @@ impl LinuxKernel {
         Ok(())
     }
 
-    /// Without IPVS, copies the counters from conntrack accounting into `held`, and drops those of deleted virtual servers.
+    /// With the nftables datapath, copies conntrack's traffic counters into `held`, the cached kernel state. Also stops accounting for
+    /// deleted virtual servers.
     async fn count(&mut self, held: &mut Observed) {
         let (Kind::Nftables, Some(accounting)) = (self.kind, &self.accounting) else {
             return;

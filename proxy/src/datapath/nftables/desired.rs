@@ -16,7 +16,7 @@ use crate::linux::nft::rule::{Family, Key};
 use crate::plan::FrontKey;
 use crate::plan::ranges::FamilyRanges;
 
-/// A part of the kernel's state that is compared and changed as a whole. Each variant depends on those before it.
+/// A part of the kernel's state that is compared and changed as a whole. The variants are in dependency order, prerequisites first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Object {
     /// The CIDRs and interfaces that belong to no Service.

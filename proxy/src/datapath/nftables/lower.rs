@@ -36,7 +36,8 @@ pub(super) struct VirtualServer {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Affinity {
-    /// The nonzero ID under which clients are remembered across all IPs of a Service port. It is a hash, so it survives a restart.
+    /// The nonzero ID of a Service port, under which session affinity remembers clients across all its IPs. A hash, so
+    /// it survives a restart.
     pub(super) port: u32,
     pub(super) seconds: u32,
 }
@@ -139,7 +140,8 @@ pub(super) fn lower(key: &ObjectKey, plan: &ServicePlan, configured: Scheduler) 
     out
 }
 
-/// The scheduler to use, and the reason if it is a substitute. An unsupported `configured` scheduler is reported for the node instead.
+/// The scheduler that a Service gets, and the reason if that scheduler is a substitute. An unsupported default (`configured`)
+/// yields no reason here, because the node's status reports it.
 fn scheduler(
     plan: &ServicePlan,
     configured: Scheduler,

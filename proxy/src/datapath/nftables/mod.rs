@@ -50,7 +50,7 @@ const MAX_OPERATIONS_PER_TRANSACTION: usize = 8192;
 pub struct Nftables<K> {
     reconciler: Reconciler<K>,
     desired: Desired,
-    /// The configured scheduler with which `desired` was made.
+    /// The default scheduler that was configured when the desired state was computed.
     scheduler: Scheduler,
     readiness: Readiness,
     stale: StaleFlows,
@@ -131,7 +131,7 @@ impl<K: NatKernel> Nftables<K> {
             let mut routes =
                 ops.split_off(ops.partition_point(|op| !matches!(op, Op::AddAddress(_))));
             let mut applied = self.reconciler.apply(&ops).await;
-            // Without its `vip` element, a local Service IP would expose this node's sockets.
+            // A Service IP with a local route would expose this node's sockets unless the IP is also in the nftables set `vip`.
             let held = self.reconciler.record();
             routes.retain(|op| matches!(op, Op::AddAddress(addr) if held.is_service_ip(*addr)));
             applied.extend(self.reconciler.apply(&routes).await);

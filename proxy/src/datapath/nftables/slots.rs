@@ -12,7 +12,7 @@ use crate::linux::nft::rule::Slot;
 
 /// The maximum number of endpoints for the smaller consistent hashing table.
 const MAX_ENDPOINTS_IN_SMALL_TABLE: usize = 32;
-/// The lower and upper bound on the size limit of a weighted endpoint table. Between them, the limit is four entries per endpoint.
+/// A weighted endpoint selection table is limited to four entries per endpoint. That limit is clamped to this (minimum, maximum).
 const WEIGHTED_SLOTS: (usize, usize) = (1024, 8192);
 
 pub(super) const WEIGHTED_ROUND_ROBIN: Scheduler = Scheduler {
@@ -39,7 +39,7 @@ pub(super) fn hash_slots(endpoints: usize) -> u32 {
     }
 }
 
-/// Endpoints in order, with weights above 0.
+/// Maps each endpoint to its weight, which is above 0.
 pub(super) type Weights = BTreeMap<SocketAddr, u32>;
 
 /// A virtual server's endpoint selection table: a new connection picks a numbered slot, and goes to the endpoint in that slot.
@@ -89,7 +89,8 @@ impl Slots {
         self.endpoints.iter().copied().collect()
     }
 
-    /// Returns the endpoint for each map index (slot). With random selection, endpoints keep the slots that `held` reports from the kernel.
+    /// Returns the endpoint for each index of the nftables endpoint map. `held` returns the endpoint that the kernel has at an index now;
+    /// with random selection, endpoints keep those indexes.
     pub(super) fn assign(&self, held: impl Fn(u32) -> Option<SocketAddr>) -> Vec<SocketAddr> {
         if !matches!(self.pick, Slot::Random(_)) {
             return self.endpoints.to_vec();

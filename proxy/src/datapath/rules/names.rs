@@ -29,7 +29,7 @@ pub mod set {
     /// The MAC addresses that this node has on its bridges.
     pub(crate) const BRIDGE_MACS: &str = "bridge_macs";
 
-    /// For each port with affinity, the chain that remembers its clients for its timeout.
+    /// Maps each Service port with session affinity to the chain that remembers a client for the port's affinity timeout.
     pub const TIMEOUT: &str = "timeouts";
 
     /// Maps a Service port ID and an endpoint ID to the firewall mark that pins an in-cluster client to that endpoint, for session affinity
@@ -75,9 +75,11 @@ pub mod set {
         pub affinity_server = "twin4", "twin6";
         /// Maps each real server of an all-endpoints fwmark server (`externalTrafficPolicy: Local`) to its session affinity firewall mark.
         pub affinity_server_inside = "twin_inside4", "twin_inside6";
-        /// Each virtual server with session affinity, paired with the ID of its IP within the Service port.
+        /// The set of virtual servers with session affinity, each paired with the ID that distinguishes its IP from the
+        /// Service's other IPs.
         pub home = "home4", "home6";
-        /// Maps a Service port with affinity, one of its IPs and an endpoint to the mark stored for a client: endpoint ID plus IP ID.
+        /// Maps a Service port, a Service IP and an endpoint to the value that session affinity stores for a client: a mark that combines
+        /// the IDs of that endpoint and that Service IP.
         pub choice = "choice4", "choice6";
         /// Every endpoint of a Service port with session affinity, paired with the endpoint's ID.
         pub reached = "reached4", "reached6";
@@ -138,11 +140,11 @@ pub mod class {
         pub int_only = "int_only4", "int_only6";
         /// The chain that masquerades all clients.
         pub masq_all = "masq_all4", "masq_all6";
-        /// Masquerade sources outside the cluster, and hairpins.
+        /// The chain that masquerades clients outside the cluster, and hairpin traffic.
         pub masq_off = "masq_off4", "masq_off6";
-        /// Masquerade the node itself, and hairpins.
+        /// The chain that masquerades this node's own connections, and hairpin traffic.
         pub masq_node = "masq_node4", "masq_node6";
-        /// Masquerade the node itself, pods of other nodes on their way to endpoints of other nodes, and hairpins.
+        /// The chain that masquerades this node's own connections, those from a remote pod to a remote endpoint, and hairpin traffic.
         pub masq_far = "masq_far4", "masq_far6";
         pub(crate) set_mark = "set_mark4", "set_mark6";
         pub(crate) masq_hair = "masq_hair4", "masq_hair6";

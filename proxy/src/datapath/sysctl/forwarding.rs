@@ -77,7 +77,7 @@ pub(super) fn side_effects(net: &Path, name: &str) -> Vec<(String, Change)> {
     interfaces.chain(redirects).collect()
 }
 
-/// The recorded change of an interface's sysctl. An interface that appeared later has inherited that of `default`.
+/// Looks up how ferrolb changed a per-interface sysctl. For an interface created later, returns the inherited change of `conf/default`.
 fn change_of<'c>(name: &str, changes: &'c Changes) -> Option<&'c Change> {
     changes.get(name).or_else(|| {
         let (folder, sysctl) = name.rsplit_once('/')?;

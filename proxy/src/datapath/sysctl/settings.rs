@@ -1,4 +1,4 @@
-//! The sysctls that the datapath needs, and which values of the administrator stay. Pure.
+//! The sysctls that the datapath needs, and which values set by an administrator are left unchanged. Pure.
 //!
 //! The values follow `ip-sysctl.rst`, `ipvs-sysctl.rst` and `nf_conntrack-sysctl.rst` of Linux.
 
@@ -95,8 +95,8 @@ pub(super) const REQUIRED: [Setting; 7] = [
     Setting::new("ipv4/conf/all/arp_announce", 2, Keeps::Nothing),
 ];
 
-/// Conntrack does not translate a segment that it takes to be outside the window, and the host that gets it resets the connection. A rule
-/// that drops such segments would cost every packet, and break routes whose replies take another way.
+/// Without this sysctl, conntrack skips NAT for a TCP segment that it considers out of window, and the receiver resets the connection.
+/// Dropping such segments with a rule instead would add work for every packet, and break asymmetric routing.
 const TCP_BE_LIBERAL: Setting = Setting::new("netfilter/nf_conntrack_tcp_be_liberal", 1, Keeps::On);
 
 /// Conntrack's counters and events, which the reports of lost connections and the metrics of the nftables datapath need.
@@ -174,7 +174,7 @@ impl Setting {
         self.value
     }
 
-    /// The value that the sysctl should have, if it has `now` and would have `original` without ferrolb.
+    /// The value that the sysctl should have. `now` is its current value, and `original` is the value that it would have without ferrolb.
     pub(super) fn target(&self, now: &str, original: &str) -> u64 {
         let (now, original) = (now.parse().ok(), original.parse().ok());
         let kept = match self.keeps {

@@ -1,4 +1,4 @@
-//! Builds and sends path probes: packets that a member's nftables rules send back, which shows that the LAN carries them both ways.
+//! Builds and sends DSR path probes: packets that a peer node's nftables rules send back, which shows that the LAN carries them both ways.
 #![allow(unsafe_code)] // An address of packet(7) has no safe constructor.
 
 use std::io;
@@ -82,8 +82,8 @@ fn with_checksum(mut header: Vec<u8>, word: usize, covered: &[u8]) -> Vec<u8> {
     header
 }
 
-/// Builds a UDP datagram or a SYN-ACK, padded to `bytes`. A stateful firewall drops a SYN-ACK without a SYN, as it would drop a steered
-/// connection, of which it sees only one direction.
+/// Builds a DSR path probe of `bytes` bytes: a UDP datagram or a TCP SYN-ACK. An unsolicited SYN-ACK reveals a stateful firewall between
+/// the nodes, which would also drop DSR connections because it sees only one direction.
 fn packet((address, port, protocol): FrontKey, ttl: u8, bytes: usize) -> Vec<u8> {
     let (rest, word): (&[u8], _) = match protocol {
         Protocol::Tcp => (

@@ -16,7 +16,7 @@ use crate::plan::FrontKey;
 /// Keeps nftables transactions small, because Service updates must wait for the running transaction.
 const MAX_RECORDS_PER_TRANSACTION: usize = 512;
 
-/// A virtual server and its client. A client with affinity has the port 0.
+/// A virtual server, and a client's IP and port. The client port is 0 in a session affinity entry.
 pub(crate) type Connection = (FrontKey, SocketAddr);
 
 /// Connections, grouped by virtual server. That takes a third of the memory of a plain list.
@@ -42,9 +42,9 @@ impl Connections {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Set {
     Flows,
-    /// The TCP connections that their clients have closed.
+    /// The nftables set of DSR TCP connections that their clients have closed.
     Closing,
-    /// The clients with affinity.
+    /// The nftables set of DSR clients with session affinity to this node.
     Clients,
 }
 

@@ -25,9 +25,10 @@ pub(super) const GROUP: Key = &[Priority];
 #[derive(Clone, Copy)]
 pub(super) struct Hashed {
     pub(super) bucket: Key,
-    /// The key of node group, hash bucket and this node's MAC address. Finds the first node to search for a flow.
+    /// The nftables key for the first node to try for an unknown DSR flow: node group ID, client hash bucket and this node's MAC address.
     pub(super) after_destination: Key,
-    /// The key of node group, hash bucket and the MAC address that returned the packet. Finds the next node to search for a flow.
+    /// The nftables key for the next node to try for an unknown DSR flow: node group ID, client hash bucket and the MAC address of the peer
+    /// that sent the packet back.
     pub(super) after_source: Key,
 }
 

@@ -16,10 +16,11 @@ pub const MEMBERS: &str = "members";
 pub const LOWER_TTL: &str = "lower_ttl";
 /// Maps a DSR node group and a client hash bucket to the target node's MAC address. This node's own buckets have no element.
 pub const BUCKETS: &str = "buckets";
-/// Maps a node group, a hash bucket and the last node searched for a flow to the next node to search. The search starts at this node.
+/// The nftables map that orders the nodes to try for a DSR packet of an unknown flow. Maps a node group ID, a client hash bucket and the
+/// last node tried (at first, this node) to the next node.
 pub(crate) const ASK: &str = "ask";
-/// The map to the next node to search for a DSR flow, for nodes that must get no SYN: they are unreachable, or must lose their clients with
-/// session affinity. The keys are those of [`ASK`].
+/// The nftables map of further nodes to try for a DSR packet of an unknown flow, unless the packet is a SYN. It lists the nodes that are
+/// unreachable, or whose clients with session affinity must move elsewhere. Keyed like [`ASK`].
 pub(crate) const ASK_FAILED: &str = "ask_failed";
 /// Maps an interface and the hash of a peer's name to the peer's MAC address. No rule uses the map: the next agent reads it when it starts.
 pub(crate) const PATHS: &str = "paths";
@@ -37,22 +38,23 @@ pub const SERVING: &str = "serving";
 pub const STICKY: &str = "sticky";
 /// The nftables set of DSR node groups without session affinity or flows on former targets. Packets go straight to the hashed target node.
 pub(crate) const SETTLED: &str = "settled";
-/// Maps each DSR node group with session affinity in which this node has endpoints to the chain that remembers a client for the timeout.
+/// Maps a group of DSR target nodes to the chain that remembers a client for the session affinity timeout. Lists only the groups with
+/// session affinity for which this node has endpoints.
 pub const TIMEOUTS: &str = "timeouts";
 
 /// The chain that counts the packets that DSR sends to another node.
 pub const STEERED: &str = "steered";
-/// The chain that counts second chances: searches for the node that has a packet's flow.
+/// The chain that counts the DSR packets of unknown flows that are offered to other nodes, in case one of those has the flow.
 pub const SECOND_CHANCE: &str = "second_chance";
 
 names! {
     /// The set of VIPs that use DSR.
     pub addresses = "addresses4", "addresses6";
-    /// Maps a virtual server and an input interface to the number of its group of target nodes.
+    /// Maps a virtual server and an input interface to the ID of a group of DSR target nodes.
     pub servers = "servers4", "servers6";
     /// The set of virtual servers that have stopped using DSR, and whose open connections are still sent to their nodes while they drain.
     pub retired = "retired4", "retired6";
-    /// The virtual servers whose targets changed recently (steering version 1).
+    /// The set of virtual servers whose DSR target nodes changed recently (DSR protocol version 1).
     pub changed = "changed4", "changed6";
     /// The TCP connections that this node serves: virtual server and client.
     pub tcp = "tcp4", "tcp6";

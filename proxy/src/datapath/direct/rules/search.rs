@@ -175,8 +175,8 @@ fn search(h: &Headers, keys: Hashed, is_old: &[Statement]) -> Vec<Rule> {
     rules.extend(ask(&[is_returned], keys.after_source, SEND));
     let searched = name::searched(h.family);
     rules.extend([
-        // Drop a packet whose search for its flow ends here twice. A target node without the VIP routes the packet back to the VIP's owner,
-        // which decrements the TTL from `LAST_HOP` to `RETURNED`, so the packet would loop.
+        // Break a loop: drop a DSR packet if peers have sent it back as unknown for a second full round. A target node without the VIP
+        // routes the packet back here, and routing decrements the TTL from `LAST_HOP` ("serve this") to `RETURNED` ("not my flow").
         when(
             "it goes in a circle",
             &[is_returned, InSet(h.packet, searched, true)],

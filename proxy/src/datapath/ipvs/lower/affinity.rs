@@ -104,7 +104,8 @@ struct AffinityBuilder<'a> {
 }
 
 impl AffinityBuilder<'_> {
-    /// Assigns a firewall mark or ID to `part` of a Service port, reusing the one that the kernel has under any of `keys`.
+    /// Assigns a session affinity ID (a firewall mark) to a Service port, or to its endpoint or real server that `part` selects. Reuses the
+    /// mark that the previous agent stored in nftables under any of `keys`. `None` if no mark is free.
     fn give(&mut self, port: &PortPlan, part: Part, keys: &[ElementKey]) -> Option<u32> {
         let holder = holder(self.key, port, part);
         self.kept.insert(holder.clone());
@@ -241,7 +242,8 @@ impl AffinityBuilder<'_> {
         }
     }
 
-    /// Adds the fwmark server that pins clients to `addr`, and returns its mark. Without `real`, only keeps an existing fwmark server.
+    /// Adds the IPVS fwmark server that pins clients to the endpoint `addr`, and returns its mark. If `real` is `None` (the endpoint is
+    /// draining), an existing fwmark server is kept, but none is created.
     fn affinity_server(
         &mut self,
         port: &PortPlan,

@@ -41,9 +41,8 @@ pub struct Wanted {
     pub server: VirtualServer,
     /// The virtual server's real servers.
     pub reals: Arc<Reals>,
-    /// Endpoints that exist, but that the traffic policy does not use, and endpoints that left a short time ago. A real server for one of
-    /// them stays with weight 0 if the kernel has it, so that its connections outlive the change. It is never created. All virtual servers
-    /// of a port share the endpoints that exist.
+    /// The draining endpoints: recently removed, or not used by the traffic policy. If the kernel already has a real server for such an
+    /// endpoint, the real server stays with weight 0 so that its connections survive. A missing one is not created.
     pub stay: Arc<BTreeSet<SocketAddr>>,
     /// Whether the virtual server's connections can be drained, as TCP connections can.
     pub drains: bool,
@@ -111,7 +110,8 @@ pub fn marked(mark: u32, family: Family, scheduler: Scheduler, affinity: bool) -
     )
 }
 
-/// Builds a non-persistent virtual server. With `affinity` it hashes the source IP, for clients that the rules do not remember.
+/// Builds a virtual server without IPVS persistence. With `affinity` it hashes the client source IP, as a fallback for clients that the
+/// nftables session affinity rules have not recorded.
 fn transient(id: VirtualServerId, scheduler: Scheduler, affinity: bool) -> VirtualServer {
     let stays = scheduler.hashes() && !scheduler.by_port;
     let scheduler = if affinity && !stays {

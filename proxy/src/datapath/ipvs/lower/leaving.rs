@@ -61,7 +61,7 @@ pub(super) struct Leaving {
 }
 
 impl Leaving {
-    /// Adds a Service's removed endpoints to the `stay` sets of its virtual servers until their drain deadlines.
+    /// Keeps a Service's removed endpoints in its desired IPVS state, as real servers with weight 0, until their drain deadlines.
     pub(super) fn keep(
         &mut self,
         key: &ObjectKey,

@@ -1,5 +1,5 @@
-//! Firewall marks: one per Service port under a Local policy, the same on all its addresses and in both families. Affinity has marks of its
-//! own, for ports and their parts.
+//! Allocates firewall marks. A Service port with `externalTrafficPolicy: Local` gets one mark for all its IPs in both families. Session
+//! affinity has separate marks for Service ports, endpoints and real servers.
 //!
 //! A mark survives a restart, because it is adopted from the kernel's maps. It is not reused while a server in the kernel
 //! still has it.
@@ -17,7 +17,8 @@ use crate::linux::ipvs::VirtualServerId;
 use crate::linux::nft::rule::{ElementKey, Family, Value};
 use crate::plan::PortPlan;
 
-/// The owner of a firewall mark: a Service, its port's name (empty if unnamed), number and protocol, and a part of that port.
+/// The owner of a firewall mark: a Service; its port's name (empty if unnamed), number and protocol; and whether the mark identifies the
+/// whole port, an endpoint or a real server.
 pub type Holder = (ObjectKey, SmolStr, u16, Protocol, Part);
 
 /// The part of a Service port that a firewall mark identifies.
@@ -40,7 +41,7 @@ impl Part {
     }
 }
 
-/// Builds the key under which `part` of a Service port holds its mark.
+/// Builds the firewall mark allocator's key for a Service port, or for its endpoint or real server that `part` selects.
 pub fn holder(service: &ObjectKey, port: &PortPlan, part: Part) -> Holder {
     (
         service.clone(),
@@ -94,7 +95,8 @@ impl Marks {
         }
     }
 
-    /// The firewall mark assigned to `holder`, or else an unclaimed mark that the kernel has under one of `keys`.
+    /// The firewall mark assigned to `holder`, or else a still unassigned mark that the previous agent stored in
+    /// nftables under one of `keys`.
     pub fn of(&self, holder: &Holder, keys: &[ElementKey]) -> Option<u32> {
         let mut found = keys.iter().filter_map(|key| self.found.get(key));
         let adopted = || found.find(|mark| !self.taken.contains(mark));
@@ -157,7 +159,8 @@ impl Marks {
             .find(|m| !self.taken.contains(m) && !self.reserved.contains(m) && !in_kernel(*m))
     }
 
-    /// Releases the unclaimed firewall marks found in the kernel. Call this once every Service port has adopted its mark.
+    /// Frees the previous agent's firewall marks that no Service port has reused. Call this once every Service port has
+    /// been assigned its mark.
     pub fn settled(&mut self) {
         self.found.clear();
         self.reserved.clear();

@@ -189,7 +189,8 @@ impl Lowered {
         &self.cached
     }
 
-    /// Replaces the ClusterIPs of node-local DNS caches. The caller must lower their Services again.
+    /// Replaces the set of ClusterIPs that node-local DNS caches serve. The caller must recompute the desired state of
+    /// the affected Services.
     pub(super) fn set_cached(&mut self, cached: BTreeSet<IpAddr>) {
         self.cached = cached;
     }

@@ -87,7 +87,7 @@ impl LoweredService {
         self.servers.iter_mut().filter(|(_, wanted)| wanted.drains)
     }
 
-    /// Keeps only the draining endpoints of the DNS virtual servers for which `stays` holds.
+    /// Filters the draining endpoints of this Service's DNS virtual servers: an endpoint is kept only if `stays` returns true for it.
     pub(super) fn retain_dns_drains(
         &mut self,
         plan: &ServicePlan,
@@ -147,7 +147,8 @@ impl LoweredService {
         ids.iter().filter_map(|id| self.servers.get(id)).collect()
     }
 
-    /// Adds the fwmark servers and elements for session affinity. Call this once the other virtual servers include draining endpoints.
+    /// Adds the fwmark servers and nftables elements for session affinity. Call this after draining endpoints have been added to the
+    /// Service's ordinary virtual servers.
     pub(super) fn add_affinity(
         &mut self,
         key: &ObjectKey,
@@ -375,7 +376,8 @@ impl ServiceBuilder<'_> {
             .filter(|(front, _)| Family::of(front.addr) == family);
         for (front, served) in of_family {
             if front.port == DNS.0 && self.cached.contains(&front.addr) {
-                // The IP stays on `kube-ipvs0`, so that no query leaves the node when the cache removes its interface.
+                // Keep the ClusterIP on `kube-ipvs0`, so that no DNS query is routed off the node when the node-local
+                // DNS cache removes its interface.
                 self.addresses.extend(served.bind.then_some(front.addr));
                 self.elements.push(nft::cached(front.addr));
                 continue;
@@ -410,8 +412,8 @@ impl ServiceBuilder<'_> {
         if served.bind {
             self.addresses.push(key.0);
         } else if key.2 != Protocol::Sctp && NODE_PORTS.contains(&key.1) {
-            // Count connections only for TCP and UDP NodePorts in the default range: the firewall rule that ferrolb suggests when counted
-            // connections are dropped opens no other ports.
+            // Count connections only for TCP and UDP NodePorts in the default range. The counts detect drops by a host firewall, and the
+            // firewall rule that ferrolb then suggests opens only those ports.
             elements.push(nft::node_port(key));
         }
     }
@@ -442,8 +444,8 @@ fn real_servers(
     reals.collect()
 }
 
-/// The endpoints that get no new connections from a virtual server, but keep their existing ones: with `drains`, the endpoints that the
-/// other traffic policy uses, and otherwise all endpoints that are still serving.
+/// The endpoints that are not in `reals`, but keep their existing connections. With `drains` (TCP), these are the endpoints that either the
+/// Cluster or the Local traffic policy uses; otherwise, all that are still serving.
 fn draining_endpoints(
     plan: &ServicePlan,
     port: &PortPlan,

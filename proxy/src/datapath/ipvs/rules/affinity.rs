@@ -35,7 +35,7 @@ pub const MARKS: Range<u32> = 0x00fe_8000..0x00ff_0000;
 const PREFIX: u32 = !(MARKS.end - MARKS.start - 1);
 /// The packet mark bits in which session affinity stores the ID of the Service IP that a client first used (its home). 0 means none.
 pub const HOME: u32 = 0xff00_0000;
-/// Matches a packet that has passed the affinity lookup in [`RECALL`] or [`RECALL_INSIDE`].
+/// Matches a packet that has been through the session affinity lookup, which leaves a Service port ID in the packet priority.
 const RECALLED: Statement = Masked(Priority, PREFIX, MARKS.start);
 /// Matches a connection without a third-party conntrack mark.
 const UNMARKED: Statement = Is(CtMark, 0);

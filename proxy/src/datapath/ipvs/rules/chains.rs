@@ -60,7 +60,7 @@ fn to_node_port(w: &FamilySelectors, action: Statement) -> [Rule; 2] {
     NODE_PORT_PROTOCOLS.map(|protocol| rule("NodePort", &[L4Proto(protocol), is_node_port, action]))
 }
 
-/// The chains that count new connections. Every port of a Service IP counts.
+/// The chains that count new connections to NodePorts and Service IPs, including those to ports that no Service defines.
 pub(super) fn counting() -> Vec<Chain> {
     let (mut passed, mut all) = (Vec::new(), Vec::new());
     for w in &SELECTORS {
@@ -224,7 +224,8 @@ pub(super) fn base_chains() -> Vec<Chain> {
     before
         .extend(Family::ALL.map(|f| rule("before IPVS", &[Statement::Family(f), go(service(f))])));
     let after = rule("after IPVS", &[go(LEFTOVER)]);
-    // Accepting established packets in OUTPUT is safe: one for a Service IP loops back to INPUT, where `input_guard` protects host sockets.
+    // Established packets can be accepted in OUTPUT: a packet for a Service IP loops back to INPUT, where the `input_guard` chain keeps it
+    // away from host sockets.
     let leaving = vec![
         rule("established", &[ESTABLISHED, ACCEPT]),
         rule("handed back", &[UNTRACKED, SourceIsLocal(false), ACCEPT]),

@@ -25,8 +25,8 @@ use crate::losses::attempts;
 const DNAT_PRIORITY: i32 = -120;
 /// SNAT runs before CNI plugins (100), because the first translation wins.
 const SNAT_PRIORITY: i32 = 90;
-/// The priority after third-party chains and after IPVS (99), which serves until it is removed. A nat chain at this priority sees only
-/// untranslated packets.
+/// The hook priority for refusing untranslated Service packets. It follows third-party chains and IPVS (99), which may still serve those
+/// packets during a datapath switch. A nat chain at this priority sees only untranslated packets.
 const LAST_PRIORITY: i32 = 110;
 
 const FROM_THIS_NODE: Statement = Is(InputIndex, 0);
@@ -57,8 +57,8 @@ pub(super) fn chains() -> impl Iterator<Item = Chain> {
             .chain(attempts::chains(w, Vec::new()))
             .chain([untranslated(w)])
     };
-    // Leave frames that only cross a bridge on their way to an external VIP to the VIP's owner. ClusterIPs are still translated here: pods
-    // on a LAN's bridge may send to them through another gateway, and no other node would serve those packets.
+    // Skip DNAT for a frame to an external VIP that only crosses a local bridge: the node that announces the VIP serves it. ClusterIPs are
+    // still translated here: pods on a LAN's bridge may send to them through another gateway, and no other node would serve those packets.
     let passing = by_family(|w, f| {
         one(
             "its owner serves it",
