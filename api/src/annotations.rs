@@ -64,8 +64,8 @@ pub struct ServiceAnnotations {
     pub pool: Option<String>,
     /// `loadBalancerIPs`: allocate exactly these addresses, at most one per family.
     pub requested: Vec<IpAddr>,
-    /// `allow-shared-ip`: Services with the same key may share an IP on disjoint ports. With kube-vip or Cilium annotations, the key is the
-    /// first line, and the other lines hold their extra settings (see the `sharing` module).
+    /// `allow-shared-ip`: Services with the same key may share an IP on disjoint ports. The key is the string's first line. Any further
+    /// lines encode settings from kube-vip or Cilium annotations (see the `sharing` module).
     pub sharing_key: Option<String>,
     /// One sentence on why the IP request is invalid: the annotations are malformed or conflict with `spec.loadBalancerIP`. The Service
     /// then gets no new IP ([`Reason::InvalidRequest`](crate::reason::Reason::InvalidRequest)), but keeps its current IPs and otherwise

@@ -27,7 +27,8 @@ impl Change {
         }
     }
 
-    /// The sort key for applying object changes: Nodes and configuration, then endpoints, then Services. Deletions come last, reversed.
+    /// The sort key for applying object changes. Upserts come first: Nodes and configuration, then endpoints, then Services. Deletions
+    /// follow, in the reverse order of kinds.
     pub fn rank(&self) -> (bool, u8) {
         let rank = |kind: Kind| match kind {
             Kind::ProxyConfig => 0,

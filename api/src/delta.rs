@@ -90,7 +90,7 @@ impl<K: Ord, V> Receiver<K, V> {
         self.take_all().0
     }
 
-    /// Like `take`, and also returns whether the initial sync is complete.
+    /// Takes all pending changes, and also returns whether the sender has finished sending its initial state.
     pub fn take_all(&self) -> (Delta<K, V>, bool) {
         let mut waiting = lock(&self.0.waiting);
         waiting.completed = false;

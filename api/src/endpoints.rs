@@ -58,7 +58,7 @@ impl EndpointIndex {
             .map(AsRef::as_ref)
     }
 
-    /// The EndpointSlices named after `service`, each with the Service that it actually belongs to.
+    /// Finds the EndpointSlices named `<service>` or `<service>-*`. Yields (slice key, key of the Service that the slice belongs to).
     pub fn named_after(
         &self,
         service: &ObjectKey,

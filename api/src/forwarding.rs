@@ -101,7 +101,7 @@ impl Lan {
     }
 }
 
-/// A set of bucket numbers, 0 to 1,023. Nodes use buckets to summarize the DSR flows or former VIPs that they still serve.
+/// A 1,024-bit set of hash buckets. A node sends one to summarize the DSR flows, or the moved VIPs, whose connections it still serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Buckets(pub [u64; 16]);
 
@@ -139,7 +139,8 @@ impl std::ops::BitOr for Buckets {
 /// so it has false positives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeptFlows {
-    /// A hashed bitmask of the Service frontends (VIP and port) for which the node still serves DSR flows that now hash to other nodes.
+    /// A 64-bit filter with one hashed bit per VIP and port. A set bit means that the node may still serve established DSR flows to that
+    /// VIP and port, although the flows now hash to other nodes.
     pub servers: u64,
     /// The DSR flow-hash buckets that are assigned to other nodes, but in which this node still has established flows.
     pub buckets: Buckets,

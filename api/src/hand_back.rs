@@ -11,7 +11,7 @@ use crate::delta;
 use crate::forwarding::{Buckets, Lans};
 use crate::ip::ip_bits;
 
-/// A node's report to the other nodes on whether it still serves connections to VIPs that have moved away (hand-back).
+/// A node's message to the other nodes on whether it still serves connections to VIPs that it no longer announces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Report {
@@ -65,7 +65,8 @@ pub type Owner = Option<Arc<str>>;
 pub struct SpeakerEnds {
     /// The node that announces each VIP.
     pub owners: delta::Sender<IpAddr, Owner>,
-    /// Publishes the local interfaces and neighbouring nodes, after VIP owners are sent on `owners`. `None` until all VIP owners are known.
+    /// Publishes this node's interfaces and on-link neighbour nodes. `None` until the announcing node of every VIP is known and has been
+    /// sent on the `owners` channel.
     pub view: watch::Sender<Option<Arc<View>>>,
     /// This node's report of the former VIPs for which it still serves connections.
     pub report: watch::Receiver<Report>,

@@ -25,8 +25,8 @@ pub enum PeerState {
 pub struct Peer {
     /// The liveness of the node's kernel, which forwards packets even while its agent is unavailable.
     pub node: PeerState,
-    /// The state of the endpoints on the node. It is worse than `node` if only the pod network has failed. It stays `Up` if the node
-    /// never answers pings, and with `--keep-unreachable-endpoints`.
+    /// The reachability of the endpoints on the peer node, which can be `Down` on a live node if only the pod network has failed. Always
+    /// `Up` if the node never answers pings, or if `--keep-unreachable-endpoints` is set.
     pub endpoints: PeerState,
 }
 

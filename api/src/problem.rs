@@ -159,7 +159,7 @@ pub enum Cause {
         /// A description of the pool's conflict or invalid addresses, with the fix.
         text: String,
     },
-    /// A pool contains IPs that already have another owner.
+    /// A pool contains IPs that are already in use, for example by a node or gateway.
     Owned {
         /// The first [`list::MAX_PROBLEMS`] conflicting IPs or ranges.
         owned: Vec<Owned>,
@@ -188,12 +188,12 @@ pub enum Cause {
     },
 }
 
-/// IPs in a pool that already have another owner.
+/// IPs in a pool that are already in use, for example by a node or gateway.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owned {
     /// The conflicting IP or IP range in the pool.
     pub addresses: String,
-    /// A description of the conflicting IPs' owner.
+    /// A description of the node, gateway or other user of the pool's conflicting IPs.
     pub owner: String,
 }
 
@@ -217,7 +217,7 @@ pub enum Consequence {
     Nothing,
     /// The affected object or file keeps its last valid version.
     Kept,
-    /// The object has no previous version, and is used without the invalid field.
+    /// The object is used without its invalid field, because there is no earlier valid version to keep.
     Rest,
     /// There is no previous configuration, and the defaults are used.
     Defaults,
@@ -227,11 +227,11 @@ pub enum Consequence {
     Unused,
     /// The object is used without the invalid field.
     Partial,
-    /// The announcing node of each VIP is unknown.
+    /// Because of the problem, the status cannot show which node announces each VIP.
     UnknownAnnouncers,
-    /// The reason why a VIP is not announced is unknown.
+    /// Because of the problem, the status cannot show why a VIP is not announced.
     UnknownReasons,
-    /// The set of nodes that run an agent is unknown.
+    /// Because of the problem, the status cannot show which nodes run an agent.
     UnknownAgents,
 }
 

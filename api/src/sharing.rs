@@ -9,7 +9,7 @@
 pub struct Sharing<'a> {
     /// Services with the same key may share an IP. An empty key disables sharing.
     pub key: &'a str,
-    /// The Service's namespace.
+    /// The namespace of the Service that has these IP sharing settings.
     pub namespace: &'a str,
     /// The comma-separated namespaces with which the Service may share an IP. Empty or `*` allows all.
     pub admitted: &'a str,

@@ -62,7 +62,7 @@ fn other_manager<'a>(service: &Service, managed_fields: &'a [ManagedFields]) -> 
     if of_status.iter().any(is_known) {
         None
     } else if service.ingress.is_empty() && !service.ingress_is_mixed {
-        // ferrolb removes pool IPs and the annotation together, so another controller has removed these IPs.
+        // The status has no IPs. If ferrolb's pool annotation remains, another controller cleared the IPs: ferrolb would have removed both.
         (names_pool(OWN_MANAGER) && !is_marked_for_node_ips(service)).then_some(UNKNOWN_MANAGER)
     } else {
         let unrecorded = service.allocated_from.is_none().then_some(UNKNOWN_MANAGER);

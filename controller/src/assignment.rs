@@ -59,8 +59,8 @@ impl NodePort {
 }
 
 impl Assignment {
-    /// The pool of VIPs that were assigned before startup. Looks them up in `had`, the pools' previous ranges, and only then trusts the
-    /// Service's pool annotation, which a tenant can forge.
+    /// The name of the pool that this assignment's VIPs came from. Prefers `had`, the ranges and pool names from before the controller
+    /// started, over the Service's pool annotation, which a tenant can forge.
     pub(crate) fn origin(&self, had: &[(AddressRange, String)]) -> Option<SmolStr> {
         let has = |range: &AddressRange| self.addresses.iter().any(|ip| range.contains(*ip));
         let known = had

@@ -99,8 +99,8 @@ pub struct State {
     /// VIPs that a Service keeps even though a LAN host was found using them.
     established: BTreeSet<IpAddr>,
     keep_absent: bool,
-    /// Services that this node saw being deleted. Their IPs are released even while Services that are merely missing from the manifests
-    /// keep theirs.
+    /// The Services that this node saw being deleted from its manifests. Their IPs are released without the grace period for Services whose
+    /// manifests may not have arrived yet.
     removed: BTreeSet<ObjectKey>,
     /// Services that are missing from this node's manifests, but that a majority of agents may still have.
     elsewhere: BTreeSet<ObjectKey>,
@@ -337,7 +337,7 @@ impl State {
         self.dirty.waiting |= places
             .iter()
             .any(|p| self.pools.overlaps(p) || waited_for(p));
-        // Ignore pod IPs inside a pod CIDR: the warning about a pool's conflicting IPs names the CIDR, so they do not change it.
+        // Skip pod IPs inside a pod CIDR: a pool's IP conflict warning lists the whole CIDR, so single pods cannot change the warning.
         let is_named = |place: &&Place| match place {
             Place::Address(ip) => self.ownership.pod_range(*ip).is_none(),
             Place::Range(_) => true,
@@ -380,8 +380,8 @@ impl State {
         self.problems = problems;
     }
 
-    /// The warnings about pools that no advertisement selects, for callers that apply advertisements to this state. They are not among the
-    /// problems, because a pool is often created a moment before its advertisement.
+    /// The warnings about pools that no advertisement selects. Meaningful only if the caller has passed the advertisements to `apply`.
+    /// `problems()` omits these warnings, because a pool is often created a moment before its advertisement.
     pub fn unadvertised(&self) -> impl Iterator<Item = Problem> + '_ {
         warning::unadvertised(
             &self.pools,
@@ -441,7 +441,7 @@ impl State {
         })
     }
 
-    /// Whether a pool was refused or may be missing.
+    /// Whether the active pools may be incomplete, because a pool was rejected or could not be read.
     pub(crate) fn may_be_missing_pools(&self) -> bool {
         self.refused > 0 || self.unreadable.may_have_assigned()
     }
@@ -492,7 +492,8 @@ impl State {
         self.are_pools_disputed
     }
 
-    /// Whether an absent Service keeps its assignment, because it may only be unreadable, or missing on this node alone.
+    /// Whether a Service that is missing from the input keeps its IPs. It does if its manifest may be unreadable, or missing only on this
+    /// node.
     pub(crate) fn keeps(&self, absent: &ObjectKey) -> bool {
         let may_exist = self.keep_absent || self.unreadable.file().is_some();
         self.elsewhere.contains(absent)
@@ -590,7 +591,8 @@ impl State {
         !self.pools.is_empty() && self.pools.containing(ip).is_none() && self.offered(ip).is_none()
     }
 
-    /// Whether `ip`, found in a Service's status at startup, cannot have been assigned by any controller.
+    /// Whether `ip`, found in a Service's status at startup, is outside both the current pools and the ranges that the previous controller
+    /// recorded, so that no controller can have assigned it.
     pub fn is_forged(&self, ip: IpAddr) -> bool {
         let unknown =
             |known: &Vec<(AddressRange, _)>| !known.iter().any(|(range, _)| range.contains(ip));

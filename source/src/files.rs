@@ -106,7 +106,8 @@ pub struct FilesSource {
     synth: Synth,
     watch: Option<Watch>,
     debounce: Debounce,
-    /// When the last directory scan ended, and its duration (zero if it found changes). `None` before the first scan.
+    /// When the last directory scan ended, and how long it took. The duration stretches the polling interval, so it is stored as zero if
+    /// the scan found changes. `None` before the first scan.
     scanned: Option<(Instant, Duration)>,
 }
 

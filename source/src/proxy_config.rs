@@ -17,8 +17,8 @@ pub fn is_about_another_mode(problem: &Problem) -> bool {
     problem.field == "mode" && problem.message().contains(ANOTHER_MODE)
 }
 
-/// Parses the configuration of the kube-proxy being replaced. Returns the inherited settings, and a problem for each dropped one. `flags`
-/// holds command-line overrides in the configuration's format.
+/// Parses the configuration of the kube-proxy that ferrolb replaces. Returns the settings that ferrolb adopts, and a warning for each
+/// setting that it ignores. `flags` holds command-line overrides in KubeProxyConfiguration format.
 pub fn inherit(
     text: &str,
     flags: Option<&Value>,

@@ -27,7 +27,7 @@ pub enum Input {
     Address(Candidate),
 }
 
-/// The state of this node and the other members, on which all BGP routes depend.
+/// The inputs common to all BGP routes: the BGP configuration, and the state of this node and of the other ferrolb nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeContext {
     /// The BGP configuration objects.
@@ -69,8 +69,8 @@ pub struct Candidate {
     pub is_legacy: bool,
     /// The Services that use the VIP.
     pub services: Vec<Arc<Service>>,
-    /// This node's traffic share (its endpoint count with `externalTrafficPolicy: Local`, otherwise 1), or why it cannot serve the VIP.
-    /// With share 0, this node announces the VIP only while none of `nodes` does.
+    /// This node's BGP traffic weight for the VIP (its endpoint count with `externalTrafficPolicy: Local`, otherwise 1), or why the node
+    /// cannot serve the VIP. Weight 0 marks a backup, which announces the VIP only if no preferred node does.
     pub share: Result<u32, Reason>,
     /// The nodes that the traffic policy lets announce the VIP; `None` means all. If the local node is only a backup (`share` is 0), lists
     /// only the nodes that are preferred over it.

@@ -88,7 +88,7 @@ pub struct BgpPeer {
     pub source: Option<IpAddr>,
     /// `routerID`.
     pub router_id: Option<Ipv4Addr>,
-    /// `holdTime` in seconds: at least 3, or 0 if the peer sets no timer.
+    /// The BGPPeer's `holdTime` in seconds: at least 3, or 0 if the BGPPeer configures no timer.
     pub hold_time: u16,
     /// `keepaliveTime`. The effective value is at most a third of the negotiated hold time.
     pub keepalive_time: Option<Duration>,
@@ -231,7 +231,7 @@ pub struct BfdProfile {
     pub transmit_interval: Duration,
     /// `detectMultiplier`.
     pub detect_multiplier: u8,
-    /// `passiveMode`: the peer sends first.
+    /// `passiveMode`: the node waits for the router to send the first BFD packet.
     pub passive: bool,
     /// `minimumTtl`, for multihop sessions.
     pub minimum_ttl: u8,

@@ -71,9 +71,8 @@ impl IpAddressPool {
         of(namespace).or_else(|| of("*")).map(|(_, most)| *most)
     }
 
-    /// The tie-breaker between two pools with the same name; the lower value wins. The older object wins, and at equal age the legacy
-    /// ConfigMap, which exists first in every migration. The value ignores which pool is already in use, because all nodes must agree
-    /// regardless of when they started.
+    /// The sort key that decides between two pools with the same name; the lower key wins. The older pool wins, and at equal age the pool
+    /// from MetalLB's `legacy` ConfigMap. Which pool is already in use does not count, so that nodes agree whenever they started.
     pub fn seniority(&self, legacy: bool) -> (Option<i64>, bool) {
         (self.created, !legacy)
     }

@@ -14,7 +14,7 @@ use crate::{Family, address};
 pub struct AddressRange {
     /// First address.
     pub first: IpAddr,
-    /// Last address, of the same family.
+    /// The last IP of the range, inclusive. It has the same IP family as the first IP.
     pub last: IpAddr,
 }
 

@@ -48,7 +48,7 @@ impl<T: Ord + Clone> Holders<T> {
         }
     }
 
-    /// Moves `holder` from the IPs in `before` to those in `after`. Returns the IPs that were removed or added.
+    /// Records that the object `holder` now uses the IPs in `after` instead of those in `before`. Returns the IPs that it gained or lost.
     pub(super) fn update(
         &mut self,
         holder: &T,

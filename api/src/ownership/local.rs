@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use super::connected::Connected;
 use super::owner::{Owner, Place};
 
-/// This host's IPs, gateways and subnets. Each setter returns the IPs and CIDRs whose owners may have changed.
+/// This host's IPs, gateways and subnets. Each setter returns the IPs and CIDRs that the update affects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct LocalNetwork {
     interfaces: BTreeSet<IpAddr>,
@@ -85,7 +85,7 @@ impl LocalNetwork {
         ends.chain(broadcasts.keys().chain(peers).copied())
     }
 
-    /// The owner of `addr` if it is a local subnet's network or broadcast address. Subnets of one or two IPs have neither (RFC 3021).
+    /// Classifies `addr` as a local subnet's network or broadcast address, if it is one. Subnets of one or two IPs have neither (RFC 3021).
     fn subnet_end(&self, addr: IpAddr) -> Option<Owner> {
         if let Some(net) = self.connected.broadcasts.get(&addr) {
             return Some(Owner::Broadcast(*net));

@@ -129,9 +129,8 @@ impl Ownership {
         self.nodes.contains(addr) || self.members.contains_key(&addr)
     }
 
-    /// Whether `addr` is a node IP or API server IP that `pool` offers to Services by listing it as a single-IP range. Services get the
-    /// IP's free ports, and no node announces it. An IP known only from one node's conflict report does not qualify: the other nodes would
-    /// treat it as an ordinary VIP and configure it locally.
+    /// Whether `addr` is a node or API server IP that `pool` offers as a VIP, by listing it as a single-IP range. Services use the IP's
+    /// free ports, and no node announces it. A node IP known only from an IP conflict report does not count, because not all nodes know it.
     #[doc(hidden)]
     pub fn is_lent(&self, addr: IpAddr, pool: &IpAddressPool) -> bool {
         let is_alone = |range: &AddressRange| range.first == addr && range.last == addr;
@@ -165,7 +164,7 @@ impl Ownership {
         self.hosts.get(&addr)
     }
 
-    /// The external IPs and load-balancer IPs within `place`, paired with each Service that uses them.
+    /// The external IPs and load-balancer IPs within the IP or CIDR `place`, each paired with every Service that uses it.
     pub fn outside(&self, place: Place) -> impl Iterator<Item = (IpAddr, &ObjectKey)> {
         let (first, last) = match place {
             Place::Address(addr) => (addr, addr),
@@ -176,8 +175,8 @@ impl Ownership {
         outside.map(|(addr, (_, key))| (addr, key))
     }
 
-    /// Records that a Service was added, changed or deleted. Returns the ClusterIPs and load-balancer IPs that it gained or lost. External
-    /// IPs are not returned, because listing one never takes an IP away from its current user.
+    /// Records that a Service was added, changed or deleted. Returns a `Place::Address` for each ClusterIP and load-balancer IP that it
+    /// gained or lost. External IPs are not returned, because listing one never takes an IP away from its current user.
     pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>) -> Vec<Place> {
         let Some(service) = old.or(new) else {
             return Vec::new();
@@ -230,7 +229,7 @@ impl Ownership {
         owned.map(|(addr, _)| Place::Address(*addr)).collect()
     }
 
-    /// Records that a Node was added, changed or deleted. Returns the affected IPs and CIDRs.
+    /// Records that a Node was added, changed or deleted. Returns each affected IP or CIDR as a `Place`.
     pub fn set_node(&mut self, old: Option<&Node>, new: Option<&Node>) -> Vec<Place> {
         let Some(node) = old.or(new) else {
             return Vec::new();
@@ -272,7 +271,7 @@ impl Ownership {
         changed.into_iter().map(Place::Address).collect()
     }
 
-    /// Records that a Pod was added, changed or deleted. A finished Pod no longer owns its IPs. Returns the affected IPs.
+    /// Records that a Pod was added, changed or deleted. A finished Pod releases its IPs. Returns each affected IP as a `Place`.
     pub fn set_pod(&mut self, old: Option<&Pod>, new: Option<&Pod>) -> Vec<Place> {
         let Some(pod) = old.or(new) else {
             return Vec::new();
@@ -284,14 +283,14 @@ impl Ownership {
         self.pods.update(&pod.key, &addresses(old), &addresses(new))
     }
 
-    /// Sets the cluster-wide pod CIDRs. Returns the CIDRs that were added or removed.
+    /// Sets the cluster-wide pod CIDRs. Returns each added or removed CIDR as a `Place`.
     pub fn set_cluster_ranges(&mut self, nets: &[IpNet]) -> Vec<Place> {
         let before = self.cluster_ranges.nets();
         let after = nets.iter().map(IpNet::trunc).collect();
         self.cluster_ranges.update(&before, &after)
     }
 
-    /// Records that a ServiceCIDR was added, changed or deleted. Returns the affected CIDRs.
+    /// Records that a ServiceCIDR was added, changed or deleted. Returns each affected CIDR as a `Place`.
     pub fn set_service_cidr(&mut self, name: &str, nets: Option<&[IpNet]>) -> Vec<Place> {
         let after: BTreeSet<IpNet> = nets.into_iter().flatten().map(IpNet::trunc).collect();
         let before = if after.is_empty() {
@@ -308,17 +307,17 @@ impl Ownership {
         self.service_ranges.nets()
     }
 
-    /// Sets the gateways in this machine's routes. Returns the IPs that were added or removed.
+    /// Sets the gateways in this host's routes. Returns each added or removed IP as a `Place`.
     pub fn set_gateways(&mut self, gateways: BTreeSet<IpAddr>) -> Vec<Place> {
         self.local.set_gateways(gateways)
     }
 
-    /// Sets this host's directly connected networks. Returns the affected IPs and CIDRs.
+    /// Sets this host's directly connected networks. Returns each affected IP or CIDR as a `Place`.
     pub fn set_connected(&mut self, connected: Connected) -> Vec<Place> {
         self.local.set_connected(connected)
     }
 
-    /// Sets the addresses on this machine's interfaces. Returns the IPs that were added or removed.
+    /// Sets the IPs on this host's interfaces. Returns each added or removed IP as a `Place`.
     pub fn set_interfaces(&mut self, addresses: BTreeSet<IpAddr>) -> Vec<Place> {
         self.local.set_interfaces(addresses)
     }
@@ -333,12 +332,14 @@ impl Ownership {
         self.services.contains(addr)
     }
 
-    /// Sets this host's subnets. Subnets of one or two IPs reserve no network or broadcast address (RFC 3021). Returns the changed CIDRs.
+    /// Sets this host's subnets, and returns each changed CIDR as a `Place`. Subnets of one or two IPs reserve no network or broadcast
+    /// address (RFC 3021).
     pub fn set_subnets(&mut self, subnets: BTreeSet<IpNet>) -> Vec<Place> {
         self.local.set_subnets(subnets)
     }
 
-    /// Sets the IPs on which agents listen, which count as node IPs even without a Node object. Returns the affected IPs.
+    /// Sets the IPs on which agents listen, each with its node name. They count as node IPs even without a Node object. Returns each
+    /// affected IP as a `Place`.
     pub fn set_members(&mut self, members: BTreeMap<IpAddr, String>) -> Vec<Place> {
         let old = std::mem::replace(&mut self.members, members);
         let (old, new) = (&old, &self.members);
@@ -347,12 +348,13 @@ impl Ownership {
         changed.copied().map(Place::Address).collect()
     }
 
-    /// Sets or clears the MAC address of the LAN host that uses `addr`. Returns `addr` if the MAC changed.
+    /// Sets or clears the MAC address of the LAN host that uses `addr`. Returns `[Place::Address(addr)]` if the MAC changed, else `[]`.
     pub fn set_host(&mut self, addr: IpAddr, host: Option<LinkAddress>) -> Vec<Place> {
         set_entry(&mut self.hosts, addr, host)
     }
 
-    /// Sets or clears the conflicting user of `addr`, such as a LAN host, that a node detected. Returns `addr` if the entry changed.
+    /// Records that a node found `addr` in use by `owner`, such as a LAN host; `None` clears the conflict. Returns `[Place::Address(addr)]`
+    /// if that is a change, else `[]`.
     pub fn set_found(&mut self, addr: IpAddr, owner: Option<Owner>) -> Vec<Place> {
         set_entry(&mut self.reported, addr, owner)
     }
@@ -365,8 +367,8 @@ impl Ownership {
         })
     }
 
-    /// The owners that prevent allocating `addr` to `service`. Excludes other Services' VIPs, because the allocator
-    /// applies the IP sharing rules.
+    /// The existing uses of `addr`, such as a node, pod or LAN host, that prevent allocating it to `service`. Use as another Service's VIP
+    /// is not listed, because the allocator checks IP sharing itself.
     pub fn bars(&self, addr: IpAddr, service: &ObjectKey) -> impl Iterator<Item = Owner> {
         self.owners(addr).filter(move |owner| match owner {
             Owner::LoadBalancer(_) => false,
@@ -380,7 +382,7 @@ impl Ownership {
         self.owners(addr).find(Owner::is_exclusive)
     }
 
-    /// This host's on-link gateways, network and broadcast addresses and point-to-point peers, each with its owner.
+    /// This host's on-link gateways, network and broadcast addresses and point-to-point peers. `Owner` says which of these each IP is.
     pub fn around(&self) -> impl Iterator<Item = (IpAddr, Owner)> + '_ {
         let all = self.local.on_link();
         let owned = all.into_iter().filter_map(|a| Some((a, self.evicts(a)?)));
@@ -393,8 +395,8 @@ impl Ownership {
         owned.filter(move |(_, owner)| is_around(owner))
     }
 
-    /// The CIDRs and single IPs that overlap a pool range and cannot be allocated, with their owners. Pods inside a pod
-    /// CIDR are not listed separately.
+    /// The CIDRs and single IPs that overlap the pool range `range` and cannot be allocated, each with what uses it, such as a node. Pods
+    /// inside a pod CIDR are not listed separately.
     pub fn within(&self, range: &AddressRange) -> impl Iterator<Item = (Place, Owner)> {
         let span = range.first..=range.last;
         let overlaps = |net: &IpNet| {
@@ -427,7 +429,8 @@ impl Ownership {
         ranges.into_iter().chain(single)
     }
 
-    /// The user of `addr` to report as a conflict with a pool. Ignores CIDRs and the pods inside a pod CIDR, which are reported as ranges.
+    /// The node, pod, Service or host to name in a warning that the pool IP `addr` is in use. Skips CIDRs and the pods inside a pod CIDR,
+    /// because the warning lists each CIDR as a whole.
     fn holder(&self, addr: IpAddr) -> Option<Owner> {
         let is_listed = self.pod_range(addr).is_some();
         let holds = |owner: &Owner| match owner {
@@ -463,7 +466,7 @@ fn count<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) -> bool {
     *n == 1
 }
 
-/// Sets or removes the entry for `addr`. Returns `addr` if the entry changed.
+/// Sets or removes the map entry for `addr`. Returns `[Place::Address(addr)]` if the entry changed, else `[]`.
 fn set_entry<T: PartialEq + Clone>(
     map: &mut BTreeMap<IpAddr, T>,
     addr: IpAddr,

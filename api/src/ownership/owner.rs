@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::neighbour::LinkAddress;
 use crate::ObjectKey;
 
-/// An owner of an IP. Variants are in order of precedence, as [`super::Ownership::owners`] returns them.
+/// Something that uses or reserves an IP, such as a node, Service, pod or LAN host. Variants are in order of precedence.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
     /// The IP is an InternalIP or ExternalIP of the named Node.
@@ -48,7 +48,7 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// Whether the owner uses the address now, so that nobody else can use it at the same time.
+    /// Whether this user of an IP, such as a node or gateway, needs the IP to itself, and so conflicts with a VIP already assigned there.
     pub(super) fn is_exclusive(&self) -> bool {
         match self {
             Self::Node(_)
@@ -99,7 +99,7 @@ impl fmt::Display for Owner {
     }
 }
 
-/// An IP or CIDR whose owners may have changed.
+/// A single IP or a CIDR. Identifies the IPs that a change of a Node, Service, pod or host network affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// One address.

@@ -46,7 +46,7 @@ pub fn only_in<'a>(
         .filter(move |problem| !others.contains(problem))
 }
 
-/// The problems in `these` that are not in `others`. A pool's IP conflict is reduced to the IPs that `others` did not list.
+/// The problems in `these` that are not in `others`. A warning about pool IPs in use elsewhere keeps only the IPs that are new.
 pub fn news(these: &[Problem], others: &[Problem]) -> Vec<Problem> {
     let new = only_in(these, others).cloned().filter_map(|mut problem| {
         let Cause::Owned { owned, number } = &mut problem.cause else {

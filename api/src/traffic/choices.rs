@@ -89,8 +89,8 @@ impl<'a> Choices<'a> {
         }
     }
 
-    /// Reselects endpoints without those that match `is_left_out`, unless a port would have none left. The other arguments are as in
-    /// [`Choices::new`].
+    /// Repeats the Service's endpoint selection without the endpoints that match `is_left_out`. A Service port that would lose all its
+    /// endpoints keeps them.
     pub fn leave_out(
         &mut self,
         is_left_out: impl Fn(&Endpoint) -> bool,
@@ -127,8 +127,8 @@ impl<'a> Choices<'a> {
     }
 }
 
-/// Identifies a Service port's endpoints. Each pair holds the index of a group of EndpointSlices with identical `ports`, and the index of
-/// the target port that the group uses. Service ports with equal pairs have the same endpoints.
+/// The EndpointSlices that serve one Service port, as (slice group index, target port index) pairs. A slice group is the slices with
+/// identical `ports`. Service ports with equal pairs have the same endpoints.
 type Served = Vec<(usize, u16)>;
 
 /// A Service's EndpointSlices, grouped by identical `ports` lists.

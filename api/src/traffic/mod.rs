@@ -58,8 +58,8 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// The endpoints that keep their connections but get no new ones with `policy`; with Local, only this node's endpoints. Unlike
-    /// `draining`, this includes endpoints that the *other* traffic policy still uses.
+    /// The endpoints that keep their connections but get no new ones under `policy`; for Local, only those on this node. Includes endpoints
+    /// that still get new connections under the opposite policy (Cluster or Local), which the `draining` field omits.
     pub fn drained(&self, policy: TrafficPolicy) -> impl Iterator<Item = &Target<'a>> {
         let chosen = reachable(self, policy);
         let other = match policy {

@@ -29,8 +29,8 @@ pub struct Node {
     /// `metadata.deletionTimestamp` is set, or the node carries the taint `ToBeDeletedByClusterAutoscaler` or
     /// `node.kubernetes.io/out-of-service`.
     pub leaving: bool,
-    /// Whether the node is drained (the annotation `ferrolb.io/drain` is "true") or only cordoned
-    /// (`spec.unschedulable`). A drain moves all VIPs that other nodes can take; a cordon moves only layer 2 VIPs whose sessions survive.
+    /// True if the node is either drained (`ferrolb.io/drain: "true"`) or cordoned (`spec.unschedulable`). A drain moves all VIPs that
+    /// other nodes can take; a cordon moves only the layer 2 VIPs whose connections survive a move.
     pub draining: bool,
     /// The annotation `ferrolb.io/rebalance`: VIPs are rebalanced across all nodes until this Unix time in seconds.
     pub rebalance_until: Option<i64>,
@@ -53,7 +53,7 @@ impl Node {
             .collect();
     }
 
-    /// Whether the node is drained by its annotation, and not only cordoned. Internal.
+    /// Whether the node has the annotation `ferrolb.io/drain: "true"`. False for a node that is only cordoned. Internal.
     #[doc(hidden)]
     pub fn is_drained(&self) -> bool {
         self.labels.get(DRAINED).is_some()

@@ -154,7 +154,8 @@ pub struct Service {
     /// A sequence number, agreed among the nodes, that records which Service requested external IPs or NodePorts first. Replaces
     /// `creationTimestamp`, which manifest files do not have.
     pub arrival: Option<NonZeroU32>,
-    /// `metadata.resourceVersion`. Set only in the controller, because agents would treat every write as a change.
+    /// The Service's `metadata.resourceVersion`. Set only in the controller: in an agent, it would make every irrelevant update of the
+    /// Service look like a change.
     pub version: Option<NonZeroU64>,
 }
 
@@ -294,8 +295,8 @@ impl Service {
         self.service_type == ServiceType::LoadBalancer && !self.headless
     }
 
-    /// Which load balancer serves the Service, from the point of view of one with this class. `None` is the default load
-    /// balancer, which serves Services without a class. This is the only place that interprets `spec.loadBalancerClass`.
+    /// Classifies the Service as served by this load balancer, by another one, or by none. `class` is this load balancer's
+    /// `loadBalancerClass`; with `None`, it serves the Services without a class.
     pub fn balancer(&self, class: Option<&str>) -> Balancer {
         if !self.is_load_balancer() {
             Balancer::None

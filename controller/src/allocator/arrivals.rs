@@ -24,14 +24,15 @@ impl Arrivals {
         }
     }
 
-    /// The next sequence number for Services that claim external IPs or node ports: one past all stored numbers and those in `open`.
+    /// The next sequence number for ranking Services in external IP and node port conflicts. It exceeds all stored numbers, and the numbers
+    /// in `open`, which belong to the Services being reallocated.
     pub(super) fn next(&self, open: impl Iterator<Item = NonZeroU32>) -> NonZeroU32 {
         let last = open.chain(self.0.last().map(|(place, _)| *place)).max();
         last.map_or(NonZeroU32::MIN, |last| last.saturating_add(1))
     }
 
-    /// Records and returns the sequence number `place`, if the Service has external IPs or node ports but no creation timestamp to decide
-    /// conflicts over them.
+    /// Stores and returns `place`, the Service's rank in external IP and node port conflicts. Returns `None` if the Service needs no rank,
+    /// because it uses neither or has a creation timestamp.
     pub(super) fn place(
         &mut self,
         service: &Service,

@@ -285,7 +285,8 @@ impl ClusterIps {
             self.taken
                 .first_free(first, last, |ip| exclusions.check(ip, spare))
         };
-        // Fall back to IPs within node subnets and pod CIDRs, because a subnet such as 10.0.0.0/8 covers the whole Service CIDR.
+        // Prefer a ClusterIP outside node subnets and pod CIDRs, but accept one inside: a subnet such as 10.0.0.0/8 may cover the whole
+        // Service CIDR.
         find(true).or_else(|| find(false))
     }
 }

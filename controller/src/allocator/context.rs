@@ -71,7 +71,7 @@ impl<'a> Context<'a> {
         owners.filter(move |owner| matches!(owner, Owner::External(_)) || !self.state.is_lent(ip))
     }
 
-    /// Returns a conflict if a pool reserves `ip` for another Service, or if it is in another Service's reuse delay.
+    /// Returns a conflict if a pool reserves `ip` for a Service other than `key`, or if another Service released `ip` too recently.
     fn reserved(&self, ip: IpAddr, key: &ObjectKey) -> Option<Owner> {
         let reserved = self.state.pools().reserved(ip);
         if self.cooldowns.bars(ip, key) && !self.index.holds(ip) && reserved.is_none() {

@@ -57,7 +57,7 @@ impl Cooldowns {
         self.next
     }
 
-    /// Records that a Service may release `ips`.
+    /// Records that the Service `key` might be giving up the VIPs `ips`, so that the next allocation pass starts their reuse delay.
     pub(super) fn leave(&mut self, ips: &[IpAddr], key: &ObjectKey) {
         self.left
             .extend(ips.iter().map(|ip| (*ip, Some(key.clone()))));
@@ -103,8 +103,8 @@ impl Cooldowns {
         }
     }
 
-    /// Caps a namespace's released VIPs in reuse delay at its quota. Otherwise one Service could exhaust the pool by changing its VIP
-    /// repeatedly.
+    /// Limits how many VIPs released by `namespace` are withheld from reuse, to the namespace's quota in `pool`. Otherwise one Service
+    /// could exhaust the pool by changing its VIP repeatedly.
     fn limit(&mut self, namespace: &str, pool: &IpAddressPool, index: &Index) {
         let Some(most) = pool.quota(namespace) else {
             return;

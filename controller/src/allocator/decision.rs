@@ -131,8 +131,8 @@ impl Decision {
         }
     }
 
-    /// The sort key for adopting previous VIPs: Services of other classes come first, and Services whose sharing key or ports changed come
-    /// last.
+    /// The order in which Services reclaim their previous VIPs, lowest first: Services that this allocator does not serve, then unchanged
+    /// Services, then Services whose sharing key or ports changed.
     pub(super) fn adoption_order(&self, state: &State) -> (bool, bool) {
         let is_ours = self.balancer(state) == Balancer::Ours;
         (is_ours, is_ours && self.terms_changed())
@@ -296,7 +296,7 @@ impl Decision {
         keeps(why, &self.addresses, pool, self.evicted.as_ref(), pools)
     }
 
-    /// Whether granting the Service's request would release its current VIPs, which makes it a candidate for a swap.
+    /// Whether granting the Service's request would release its current VIPs, so that it could swap VIPs with another Service.
     pub(super) fn may_exchange(&self, state: &State) -> bool {
         let Some(request) = self.pending() else {
             return false;
@@ -322,7 +322,8 @@ impl Decision {
         }
     }
 
-    /// The load balancer that gives the Service a pool IP. A Service on node IPs needs none.
+    /// Whether the Service gets its VIP from this load balancer's pools, from another load balancer, or from none. A Service that uses node
+    /// IPs as its load-balancer IPs counts as `Balancer::None`.
     fn balancer(&self, state: &State) -> Balancer {
         if uses_node_ips(state, &self.service) {
             return Balancer::None;

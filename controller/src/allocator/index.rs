@@ -30,7 +30,7 @@ pub(super) struct Index {
     vacancies: Vacancies,
     /// Maps each sharing key (`allow-shared-ip`) to the VIPs of the Services that use the key.
     shared: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// The placeholder that is stored instead of the key and ports of every Service without a sharing key (`allow-shared-ip`).
+    /// One placeholder for the IP sharing settings of all Services without `allow-shared-ip`, so that their ports need not be stored.
     unshared: Arc<Terms>,
     /// Namespace -> VIP -> number of the namespace's Services that hold the VIP. `None` if no pool has a quota.
     namespaces: Option<BTreeMap<String, BTreeMap<IpAddr, usize>>>,
@@ -230,8 +230,8 @@ impl Index {
             .find_map(|(holder, theirs)| Some((terms.clash(theirs.as_ref()?)?, holder)))
     }
 
-    /// An IP of a family in the pool that the Service may share, or else the lowest free IP; ranges are searched in order. With `spare`,
-    /// skips free IPs that other Services request explicitly. `bars` returns the owner, if any, that makes an IP unavailable.
+    /// Picks a VIP of `family` from `pool`: an assigned VIP that the Service may share, or else the first free IP. With `spare`, skips free
+    /// IPs that other Services request explicitly. `bars` returns the node, host or other user that makes an IP unavailable.
     pub(super) fn find(
         &self,
         pool: &IpAddressPool,

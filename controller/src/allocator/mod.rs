@@ -73,7 +73,7 @@ pub struct Allocator {
     retry_when_freed: BTreeSet<ObjectKey>,
     /// Whether a VIP was freed since the last allocation pass.
     freed: bool,
-    /// ClusterIPs released through `observe` since the last allocation pass.
+    /// The ClusterIPs released since the last allocation pass by assignments that were made outside this allocator.
     left: Vec<IpAddr>,
 }
 
@@ -138,14 +138,15 @@ impl Allocator {
         next
     }
 
-    /// Adopts an assignment made elsewhere, such as one read from the API server. Pass this Service to the next `decide`, together with the
-    /// returned Services, which hold one of its VIPs or node ports, or its old or new ClusterIP.
+    /// Records an assignment for the Service `key` that was made elsewhere, such as one read from the API server. Returns the other
+    /// Services whose VIPs or node ports it may affect. Mark them and `key` as dirty for the next `decide`.
     pub fn observe(&mut self, key: &ObjectKey, given: Option<Assignment>) -> Vec<ObjectKey> {
         let none = Assignment::default();
         let old = self.assignments.get(key).map_or(&none, AsRef::as_ref);
         let new = given.as_ref().unwrap_or(&none);
         if old.addresses != new.addresses {
-            // Retry pending Services if a VIP was released. With quotas, a gained VIP counts too: a namespace at its quota may share it.
+            // Retry pending Services if a VIP was released. With quotas, also retry after a Service gains a VIP: other Services in its
+            // namespace can share that VIP without using more quota.
             self.freed |= !old.addresses.is_empty() || self.index.has_quotas();
             self.cooldowns.leave(&old.addresses, key);
         }

@@ -111,8 +111,8 @@ impl<'a> Placement<'a> {
         freed
     }
 
-    /// Swaps VIPs among Services that each request an IP or a pool that another of them occupies, so that none can go first. A Service
-    /// whose request would still fail keeps its VIPs, as does every Service that waits for them. Returns whether any VIP moved.
+    /// Resolves deadlocks in which Services wait for each other's VIPs, by moving them all at once. A Service whose request would still
+    /// fail keeps its VIPs, as does every Service that waits for those VIPs. Returns whether any VIP moved.
     fn exchange(&mut self, batch: &mut Batch, order: &[(u8, ObjectKey)]) -> bool {
         let leaves = |key: &&ObjectKey| batch.get(*key).is_some_and(|d| d.may_exchange(self.state));
         let circle: Vec<&ObjectKey> = order.iter().map(|(_, key)| key).filter(leaves).collect();

@@ -102,7 +102,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the VIPs in the Service's status, or one of them, if they fit its request and an explicit request for them would succeed.
+    /// Chooses the VIPs already in the Service's status, if they match its request and are available to it. If a dual-stack pair fails,
+    /// tries each VIP alone.
     pub(super) fn shown(&self) -> Option<Choice> {
         let from = match &self.request.source {
             Source::Pool(name) => Some(name.as_str()),
@@ -380,7 +381,7 @@ fn optional_sentence(sentence: Option<String>) -> String {
     sentence.map_or_else(String::new, |sentence| format!(". {sentence}"))
 }
 
-/// A parenthesised message suffix that names an unavailable IP in `pools` and its owner. Empty if there is none.
+/// A parenthesised suffix for an error message that names an unavailable IP in `pools` and what uses it. Empty if there is no such IP.
 fn owned(pools: &[&IpAddressPool], context: Context<'_>) -> String {
     let delayed = pools.iter().filter(|p| !p.reuse_delay.is_zero());
     let mut ranges = delayed.flat_map(|p| &p.ranges);
@@ -456,8 +457,8 @@ pub(super) fn satisfied(
         && may_use(home, service, namespaces)
 }
 
-/// Appends to the outcome's message which VIPs the Service keeps, and which of them is not announced by every node: a VIP with a
-/// conflicting owner, or one outside all pools whose own pool is gone.
+/// Appends "until then it keeps ..." with the Service's `old` VIPs to an allocation failure's message. Also warns if such a VIP may go
+/// unannounced, because a node or host uses the IP or because its pool is gone.
 pub(super) fn keeps(
     outcome: Outcome,
     old: &[IpAddr],

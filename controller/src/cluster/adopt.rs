@@ -26,7 +26,8 @@ pub(super) struct Adopted {
     pub(super) duplicates: Vec<InheritedDuplicate>,
 }
 
-/// Drops the Services that use node IPs, whose statuses are neither duplicates nor forged.
+/// Removes the Services that use node IPs as load-balancer IPs from the assignments recovered at startup. Such Services legitimately share
+/// IPs outside all pools, so they must not be treated as having duplicate or forged VIPs.
 pub(super) fn exclude_node_ips(adopted: &mut Adopted, state: &State) {
     let uses_pools = |key: &ObjectKey| {
         let service = state.services().get(key);
@@ -77,8 +78,8 @@ pub(super) fn remove_forged(
     forged
 }
 
-/// A VIP in the status of two Services although the newer one has no sharing key. A controller that was paused between its decision and its
-/// write leaves this behind.
+/// A VIP found at startup in the statuses of two Services, although the newer Service has no sharing key. This happens if an earlier
+/// controller stalled between assigning the VIP and writing the status.
 #[derive(Debug)]
 pub(super) struct InheritedDuplicate {
     pub(super) address: IpAddr,
@@ -130,8 +131,8 @@ pub fn assignments(list: &[Change], class: Option<&str>) -> Assignments {
     adopt(list, class).assignments
 }
 
-/// Whether the sharing keys of two Services let them share a VIP. Port conflicts are ignored: they mean that one Service was edited, and it
-/// is not known which.
+/// Whether the sharing keys of two Services let them share a VIP. Port conflicts are ignored: either Service may have caused one by a later
+/// edit, so there is no telling which should lose the VIP.
 pub(super) fn agree_to_share(one: &Service, other: &Service) -> bool {
     Terms::of(one).clash(&Terms::of(other)) != Some(Reason::AddressInUse)
 }

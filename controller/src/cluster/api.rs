@@ -229,8 +229,8 @@ fn may_be_too_large(error: &kube::Error) -> bool {
     }
 }
 
-/// Fallbacks for a status patch that is too large: without the annotation, then with only the unchanged VIPs, then with no VIP. Otherwise a
-/// tenant could keep a reclaimed VIP by filling its Service to the size limit.
+/// Smaller Service status patches to try if `write` is too large: without the pool annotation, then with only the unchanged VIPs, then with
+/// no VIP. Otherwise a tenant could block the removal of a VIP by filling its Service to the size limit.
 fn fallback_patches(write: &Write) -> impl Iterator<Item = Write> {
     let mut steps = Vec::new();
     if !write.addresses.is_empty() && write.addresses != write.before {

@@ -59,7 +59,8 @@ pub(super) struct Core {
     found: ReportedOwners,
     /// The watch and decoding errors reported for Kubernetes objects.
     problems: Vec<Problem>,
-    /// Problems about objects in the wrong namespace. Kept separately, because they must not count as unreadable pools.
+    /// The warnings about configuration objects in the wrong namespace. Stored apart from decoding errors, so that the allocator does not
+    /// mistake a misplaced pool for an unreadable one.
     unused: Vec<Problem>,
     /// Services whose request cannot be met, with the outcome that was last reported.
     reported: BTreeMap<ObjectKey, Outcome>,
@@ -109,8 +110,8 @@ impl Core {
         let mut events = Vec::new();
         if let Some(problems) = batch.problems {
             events.extend(report(&problems, &self.problems));
-            // Mark the pools and Services that failed to decode. A failure to list a whole kind marks nothing: any pools from an earlier
-            // list stay in use.
+            // Tell the allocator which pools and Services failed to decode. A failure to list a whole kind does not count, because the
+            // objects from an earlier list stay in use.
             self.state.set_unreadable(&problems);
             self.problems = problems;
         }
@@ -177,7 +178,8 @@ impl Core {
         events
     }
 
-    /// Hides Services whose status another controller wrote. A Service that becomes ours again is adopted from its current status.
+    /// Rewrites `changes` so that the allocator skips Services whose status another load balancer's controller wrote. If a Service returns
+    /// to ferrolb, the allocator adopts the VIPs in its status.
     fn hide_foreign(&mut self, changes: &mut Vec<Change>) {
         let class = self.state.settings().class.as_deref();
         self.foreign.hide(changes, class, false);
@@ -372,8 +374,8 @@ impl Core {
         diff(service, given, &sharers, self.class())
     }
 
-    /// The event for a Service whose allocation failed, if the outcome differs from the one last reported. `touched`: the Service itself
-    /// changed. A pool change causes no event for a Service that still fails for the same reason. Appends the problems to log to `new`.
+    /// Returns a Kubernetes event if the Service's IP allocation has a new failure, and appends the failure to `new` for logging. A changed
+    /// message with an unchanged reason counts as new only if the Service itself changed (`touched`).
     fn outcome(&mut self, key: &ObjectKey, touched: bool, new: &mut Vec<Problem>) -> Option<Event> {
         let service = self.state.services().get(key);
         let on_nodes = self.node_ips.get(key).is_some();

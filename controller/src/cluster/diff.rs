@@ -37,7 +37,7 @@ pub struct Write {
 }
 
 impl Write {
-    /// Whether the write clears the status, and does not only annotate a Service that waits for node IPs.
+    /// Whether this write releases the Service's load-balancer IPs. False if it only sets the pool annotation of a Service that has no IP.
     pub(super) fn releases(&self) -> bool {
         self.addresses.is_empty() && (self.pool.is_none() || !self.before.is_empty())
     }

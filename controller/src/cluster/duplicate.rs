@@ -20,7 +20,8 @@ use crate::state::State;
 /// How long after startup a write from the previous controller may still arrive. The API server ends every request within this time.
 const LATE_WRITE_WINDOW: Duration = Duration::from_secs(60);
 
-/// Detects duplicate VIPs. Keeps the assignments adopted at startup until `LATE_WRITE_WINDOW` ends.
+/// Detects a VIP that appears in two Services' statuses. Briefly keeps the assignments found at startup, to recognise a delayed status
+/// write from the previous controller.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateDetector(Option<(Assignments, Instant)>);
 
@@ -31,7 +32,8 @@ pub(super) struct Duplicate {
     pub(super) loser: Arc<Service>,
     /// A description of the Service that keeps the VIP, for messages.
     pub(super) holder: String,
-    /// The Service that wins the duplicate VIP by being older, if the Service that this controller assigned the VIP to loses it.
+    /// The older of two Services with the same VIP, if it takes the VIP from the Service that this controller chose. `None` if this
+    /// controller's assignment stands.
     pub(super) older: Option<Arc<Service>>,
 }
 

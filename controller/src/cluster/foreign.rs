@@ -11,7 +11,8 @@ use ferrolb_api::object::{Kind, Object};
 use ferrolb_api::pools::Pools;
 use ferrolb_api::view::Service;
 
-/// The field managers that may be a MetalLB too old to write the pool annotation. They count as MetalLB for IPs in the pools.
+/// The field manager names that may belong to a MetalLB too old to write `ip-allocated-from-pool`. A Service status from such a manager
+/// counts as MetalLB's if all its IPs are in the configured pools.
 const AMBIGUOUS_MANAGERS: [&str; 3] = ["controller", "before-first-apply", UNKNOWN_MANAGER];
 
 /// Tracks the Services whose status another controller may have written.
@@ -25,10 +26,11 @@ pub struct ForeignStatuses {
 }
 
 impl ForeignStatuses {
-    /// Gives a placeholder `loadBalancerClass` to the Services of `class` whose status another controller wrote. After a pool change, also
-    /// appends the tracked Services to `changes`.
+    /// Makes ferrolb skip the Services of `class` whose status another controller wrote, by giving them a placeholder `loadBalancerClass`
+    /// in `changes`. After a pool change, appends all such Services to `changes` for re-evaluation.
     ///
-    /// With `announces`, a Service whose IPs are all in the pools keeps its class, because its controller may have been stopped.
+    /// A caller that announces VIPs sets `announces`. Services whose IPs are all in ferrolb's pools are then not skipped, because the other
+    /// load balancer may have been stopped.
     pub fn hide(&mut self, changes: &mut Vec<Change>, class: Option<&str>, announces: bool) {
         let mut pools_changed = false;
         for change in changes.iter() {

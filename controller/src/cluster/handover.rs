@@ -73,7 +73,8 @@ impl Handovers {
         shown.is_some()
     }
 
-    /// Whether a Service that releases `ip` waits for `service`, directly or transitively.
+    /// Whether `service` would deadlock by waiting for the VIP `ip`: a Service that must release `ip` is itself waiting, directly or
+    /// transitively, for a VIP of `service`.
     fn leads_to(&self, ip: IpAddr, service: &ObjectKey) -> bool {
         let (mut seen, mut next) = (BTreeSet::new(), vec![ip]);
         while let Some(ip) = next.pop().filter(|_| self.by_service.contains_key(service)) {

@@ -21,12 +21,13 @@ use crate::pool::range::next;
 /// The maximum number of ranges in `knownAddresses`. Beyond that, the closest ranges are merged.
 const MAX_KNOWN_RANGES: usize = 1024;
 
-/// The key of a load-balancer class in `knownAddresses`. The key for no class is not a valid class name, so it cannot collide.
+/// The map key for a `loadBalancerClass` in `status.knownAddresses`. No class maps to `<none>`, which no real class can be named.
 fn key(class: Option<&str>) -> &str {
     class.unwrap_or("<none>")
 }
 
-/// Builds `knownAddresses` from the pool ranges and the `kept` VIPs outside them.
+/// Builds `status.knownAddresses`, the IPs that this controller could have assigned: the pool ranges, and the VIPs that Services have
+/// `kept` outside all pools.
 pub(super) fn of(
     class: Option<&str>,
     pools: &Pools,

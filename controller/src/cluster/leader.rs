@@ -37,8 +37,8 @@ use super::writer::Writer;
 pub const LEASE_DURATION: Duration = Duration::from_secs(5);
 /// The interval between renewals of the leader election Lease.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a non-leader polls the leader election Lease. It backdates each observed renewal by this interval, so that failover takes at
-/// most one lease duration. Backdating uses up part of [`SAFETY_MARGIN`].
+/// How often a non-leader polls the leader election Lease. A renewal is assumed to have happened this long before it was seen, so that
+/// polling does not delay failover. [`SAFETY_MARGIN`] covers the resulting early takeover.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout for releasing the Lease on shutdown.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -40,7 +40,7 @@ const LIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The backoff after a failure to list the Leases.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// The IPs that nodes found in use on the network, with their owners.
+/// The IPs that nodes found in use on the network, each with its user, such as a LAN host or gateway.
 pub type ReportedOwners = BTreeMap<IpAddr, Owner>;
 
 /// Formats the Lease annotation that lists the IPs found in use on the network. Returns `None` if it would be empty.
@@ -50,7 +50,8 @@ pub fn text(found: &ReportedOwners) -> Option<String> {
     (!entries.is_empty()).then(|| entries.join(","))
 }
 
-/// Formats one `IP=owner` entry of the Lease annotation `ferrolb.io/found-addresses`. `None` for an owner that nodes do not report.
+/// Formats one entry of the Lease annotation `ferrolb.io/found-addresses`, such as `192.0.2.1=gateway`. `None` if the annotation does not
+/// list this kind of IP user.
 pub fn one(addr: IpAddr, owner: &Owner) -> Option<String> {
     match owner {
         Owner::Node(name) => Some(format!("{addr}=node {name}")),

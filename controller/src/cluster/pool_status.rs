@@ -26,7 +26,7 @@ pub struct PoolStatus {
     /// The number of IPv6 addresses still available.
     #[serde(rename = "availableIPv6")]
     pub available_v6: i64,
-    /// The first few IPs that cannot be assigned because they are in use elsewhere, each with its owner.
+    /// The first few pool IPs that cannot be assigned, each with a description of the node, host or other user that has it.
     pub withheld: Option<Vec<String>>,
     /// The quota usage of each namespace, if the pool has quotas.
     pub quotas: Option<Vec<Quota>>,

@@ -30,7 +30,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum retry delay while a Service's status has another Service's VIP.
 const URGENT_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// The count of a Service's status writes that another client reverted resets after this long without a revert.
+/// The controller counts how often another client reverts a Service's status. The count resets after this long without a revert.
 const UNDONE_RESET_AFTER: Duration = Duration::from_secs(600);
 /// The number of failed status writes at which a conflict is logged as a warning. Occasional conflicts are normal.
 const MAX_UNREPORTED_CONFLICTS: u32 = 3;

@@ -77,7 +77,8 @@ pub async fn run<S: Source, W: Writer>(
     .await;
 }
 
-/// Like [`run`], with the options that the released [`Settings`] cannot hold.
+/// Runs the controller's main loop, like [`run`]. `mandate` selects which Service statuses are written, and whether Services get node IPs.
+/// It is separate because a new field in [`Settings`] would break the public API.
 pub async fn run_controller<S: Source, W: Writer>(
     mut source: S,
     writer: &W,

@@ -15,8 +15,8 @@ const MAX_SUMMARY_BYTES: usize = 4096;
 /// The maximum number of warnings listed in `status.warnings`.
 const MAX_WARNINGS: usize = 16;
 
-/// `status.knownAddresses` of the ConfigurationState: the ranges of each controller, by its class. A range may be
-/// followed by `=` and its pool.
+/// The ConfigurationState's `status.knownAddresses`: by `loadBalancerClass`, the IP ranges from which that class's controller could have
+/// assigned VIPs. Each entry is `range` or `range=pool`.
 pub type KnownAddresses = BTreeMap<String, Vec<String>>;
 
 /// Whether the configuration is applied as written.

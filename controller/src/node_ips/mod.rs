@@ -23,7 +23,7 @@ use crate::state::{Dirty, State};
 
 type Port = (u16, Protocol);
 
-/// The decision for a Service that uses node IPs.
+/// The desired status of a Service that uses node IPs as its load-balancer IPs, and the reason for it.
 #[derive(Debug)]
 pub struct Listing {
     /// The IPs and the pool annotation for the Service's status.
@@ -32,33 +32,33 @@ pub struct Listing {
     pub outcome: Outcome,
 }
 
-/// The owners of the ports on node IPs.
+/// Tracks which Service has each port on the nodes' own IPs, for Services that use those as load-balancer IPs.
 #[derive(Debug, Default)]
 pub struct NodeIps {
     listings: BTreeMap<ObjectKey, Listing>,
-    /// The Services that own their ports, including Services that got a node IP from ServiceLB or from a pool.
+    /// The Services that were granted their ports on the nodes' own IPs. Includes Services that got a node IP from k3s ServiceLB or a pool.
     owners: BTreeMap<ObjectKey, Arc<Service>>,
     by_port: BTreeMap<Port, BTreeSet<ObjectKey>>,
     waiting: BTreeSet<ObjectKey>,
     nodes_version: u64,
-    /// Whether any Node has [`ENABLE_LABEL`].
+    /// Whether any Node has k3s's `enablelb` label, so that only Nodes that opt in serve Services on their own IPs.
     is_opt_in: bool,
 }
 
 impl NodeIps {
-    /// The decision for a Service. `None` unless the Service uses node IPs.
+    /// The desired status of the Service `key`. `None` unless the Service uses node IPs as its load-balancer IPs.
     pub fn get(&self, key: &ObjectKey) -> Option<&Listing> {
         self.listings.get(key)
     }
 
-    /// Whether `node` serves the Service, even while the status does not list the node.
+    /// Whether `node` accepts the Service's traffic on its own IPs. Can be true even if the Service's status omits those IPs.
     pub fn is_served_on(&self, node: &Node, service: &Service) -> bool {
         self.listings.contains_key(&service.key)
             && is_granted(service)
             && is_selected(node, service, self.is_opt_in)
     }
 
-    /// Updates the decisions after a change of `state`. Returns the Services that were evaluated.
+    /// Recomputes which Services get their ports on node IPs, and which IPs their statuses list. Returns the Services that were evaluated.
     pub fn decide(&mut self, state: &State, dirty: &Dirty) -> BTreeSet<ObjectKey> {
         let keys = self.affected(state, dirty);
         let mut candidates = Vec::new();
@@ -100,7 +100,7 @@ impl NodeIps {
         keys
     }
 
-    /// Forgets a Service. Returns its last version if it owned its ports.
+    /// Frees the ports that the Service `key` has on node IPs. Returns the stored Service, or `None` if it had not been granted its ports.
     fn release(&mut self, key: &ObjectKey) -> Option<Arc<Service>> {
         self.listings.remove(key);
         let service = self.owners.remove(key)?;
@@ -116,7 +116,8 @@ impl NodeIps {
 
     fn place(&mut self, state: &State, service: &Arc<Service>) {
         let (key, conflict) = (&service.key, self.conflict(service));
-        // An agent must not contradict the controller, which may have seen the Services in another order.
+        // An agent waits for the controller to grant a Service its ports on node IPs. The agent may see Services in a different order, and
+        // so could pick a different winner for a contested port.
         let awaits_controller = state.node_ip_scope() == NodeIpScope::Marked
             && !is_granted(service)
             && service.ingress.is_empty();
@@ -140,7 +141,8 @@ impl NodeIps {
         }
     }
 
-    /// Names a Service that owns one of this Service's ports, unless the two have separate node pools.
+    /// A `PortClash` outcome if another Service already has one of `service`'s ports on the node IPs. Services that k3s's `lbpool` label
+    /// confines to different nodes do not clash.
     fn conflict(&self, service: &Service) -> Option<Outcome> {
         let shares_nodes = |other: &&Arc<Service>| {
             let pools = node_pool(service).zip(node_pool(other));
@@ -159,7 +161,7 @@ impl NodeIps {
     }
 }
 
-/// The Service `key`, if it needs ports on a node IP.
+/// Looks up the Service `key`. Returns `None` unless it has, or should get, a node IP as its load-balancer IP.
 fn candidate<'a>(state: &'a State, key: &ObjectKey) -> Option<&'a Arc<Service>> {
     let service = state.services().get(key)?;
     let has_node_ip = service.vips().any(|ip| state.ownership().is_of_a_node(ip));

@@ -11,12 +11,13 @@ use ferrolb_api::view::{Node, Service, TrafficPolicy};
 use crate::outcome::Outcome;
 use crate::state::State;
 
-/// Once any Node has this label, only Nodes with the value `true` are selected.
+/// k3s ServiceLB's opt-in label. Once any Node has it, only Nodes with the value `true` serve Services on their own IPs.
 pub(super) const ENABLE_LABEL: &str = "svccontroller.k3s.cattle.io/enablelb";
-/// Restricts a Service to the Nodes with the same value. Applies only while a Node has [`ENABLE_LABEL`].
+/// k3s ServiceLB's node pool label. A Service with this label uses only the Nodes on which it has the same value. Ignored unless some Node
+/// has the `enablelb` label.
 pub(super) const POOL_LABEL: &str = "svccontroller.k3s.cattle.io/lbpool";
 
-/// Whether the labels select `node` for the Service. `is_opt_in`: any Node has [`ENABLE_LABEL`].
+/// Whether `node`'s OS and k3s ServiceLB labels let it serve `service` on its own IPs. `is_opt_in`: some Node has the `enablelb` label.
 pub(super) fn is_selected(node: &Node, service: &Service, is_opt_in: bool) -> bool {
     let label = |name| node.labels.get(name);
     let is_enabled = label(ENABLE_LABEL) == Some("true")
@@ -24,7 +25,7 @@ pub(super) fn is_selected(node: &Node, service: &Service, is_opt_in: bool) -> bo
     label("kubernetes.io/os").is_none_or(|os| os == "linux") && (is_enabled || !is_opt_in)
 }
 
-/// The Service's value of [`POOL_LABEL`].
+/// The group of nodes that the Service selects with k3s's `lbpool` label, if any.
 pub(super) fn node_pool(service: &Service) -> Option<&str> {
     service.labels.get(POOL_LABEL).filter(|v| !v.is_empty())
 }
@@ -70,7 +71,7 @@ pub(super) fn addresses(
             text,
         ));
     }
-    // ServiceLB sorts the IPs as text, and many clients use only the first.
+    // Order the status IPs as k3s ServiceLB does (as text), so that a migration keeps the first IP, which is all that many clients use.
     let primary = service.primary_family.unwrap_or(Family::V4);
     ips.sort_by_cached_key(|ip| (Family::of(*ip) != primary, ip.to_string()));
     ips.dedup();

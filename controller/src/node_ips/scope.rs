@@ -11,12 +11,13 @@ use crate::state::State;
 /// The Services that get node IPs, in addition to Services of the class `ferrolb.io/node-ips`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NodeIpScope {
-    /// Services that the controller has annotated. For agents and the CLI, which cannot see the controller's options.
+    /// Services use node IPs as load-balancer IPs if the controller has annotated them so. For agents and the CLI, which cannot see the
+    /// controller's options.
     #[default]
     Marked,
-    /// No other Service.
+    /// Only Services of the class `ferrolb.io/node-ips` get node IPs as their load-balancer IPs.
     ClassOnly,
-    /// Services that neither have nor request a pool IP (`--node-ips`).
+    /// Every Service that neither has nor requests a pool IP gets node IPs as its load-balancer IPs (`--node-ips`).
     WithoutPool,
 }
 
@@ -45,7 +46,7 @@ pub fn shows_node_ips(state: &State, service: &Service) -> bool {
 
 fn requests_pool_ip(state: &State, service: &Service) -> bool {
     let annotations = service.annotations();
-    // ServiceLB ignores `spec.loadBalancerIP`, so the field may be a leftover.
+    // `spec.loadBalancerIP` counts as a request only if a pool contains the IP: k3s ServiceLB ignores the field, so it may be stale.
     let is_offered = |ip| state.offered(ip).is_some();
     annotations.pool.is_some()
         || annotations.invalid.is_some()
@@ -55,7 +56,7 @@ fn requests_pool_ip(state: &State, service: &Service) -> bool {
 }
 
 fn has_pool_ip(state: &State, service: &Service) -> bool {
-    // The annotation also covers a pool that is deleted or unreadable.
+    // Trust `ip-allocated-from-pool`, so that a VIP still counts as a pool IP after its pool is deleted or becomes unreadable.
     let names_pool =
         service.allocated_from.is_some() && service.labels.get(STATUS_MANAGER).is_none();
     !is_marked_for_node_ips(service)

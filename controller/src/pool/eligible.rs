@@ -82,8 +82,8 @@ pub fn unknown_namespace(
     })
 }
 
-/// The candidate pools for a Service that requests none: first those pinned to it, by priority (0 last), then the unrestricted ones; ties
-/// are ordered by name. `autoAssign: false` excludes a pool from both.
+/// The pools to try for a Service that requests none: first those whose `serviceAllocation` selects it, by priority (0 last), then the
+/// unrestricted pools. Ties are ordered by name. Pools with `autoAssign: false` are excluded.
 pub fn automatic<'a>(
     pools: &'a Pools,
     service: &Service,

@@ -73,7 +73,7 @@ impl Pools {
         self.by_name.get(name).map(|d| &*d.pool)
     }
 
-    /// All pools, by name.
+    /// All active pools, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &IpAddressPool> {
         self.by_name.values().map(|d| &*d.pool)
     }
@@ -168,8 +168,8 @@ impl Pools {
         })
     }
 
-    /// Whether `ip` is in a rejected pool named `name`, and not in an active pool of that name. Which of two overlapping pools is active
-    /// depends on which came first, so a rejection is no reason to withdraw a VIP that came from the rejected pool.
+    /// Whether `ip` is in a rejected pool named `name`, and not in an active pool of that name. A Service keeps such a VIP, because its
+    /// pool may have been rejected only for being loaded after an overlapping pool.
     pub(crate) fn refused(&self, name: &str, ip: IpAddr) -> bool {
         if self.containing(ip).is_some_and(|p| p.key.name() == name) {
             return false;
@@ -201,7 +201,8 @@ impl Pools {
         order.sort_by_key(|d| {
             let name = d.pool.key.name();
             let new = !in_force(d);
-            // Pools in use win overlaps. A pool that is reserved for certain Services counts as in use even before they exist.
+            // If pools overlap, a pool in use gets the common IPs. A pool with reservations or `serviceAllocation` counts as in use, even
+            // before its Services exist.
             let keeps = !d.pool.reserved.is_empty() || d.pool.allocation.is_some();
             let in_use = keeps || self.used.contains_key(name);
             (younger(d), new, !in_use, seniority(d), name, &d.object.1)
@@ -284,8 +285,8 @@ impl Pools {
             .collect()
     }
 
-    /// Adds a pool, minus the IPs that other pools have already or retain in `kept`. Returns a warning if the pool lost IPs that way, and
-    /// an error if it is rejected.
+    /// Activates a pool without the IPs that belong to other pools: pools added earlier, and the ranges that pools retain from their
+    /// previous versions (`kept`). Returns a warning if the pool lost IPs, or an error if it is rejected.
     fn add(&mut self, definition: &Definition, kept: &Taken) -> Result<Option<String>, String> {
         let key = definition.pool.key.clone();
         let name = key.name();

@@ -31,8 +31,8 @@ pub(super) const VARIABLE: &str = "FERROLB_API_SERVERS";
 const CONFIG_MAP: &str = "ferrolb-api-servers";
 /// The maximum number of current API server endpoints to use.
 const MAX_CURRENT: usize = 16;
-/// How many removed API server endpoints are kept as fallbacks. During a cluster shutdown, the EndpointSlice shrinks to one server, which
-/// may never restart. With two more, at least one known server is up whenever three of five control-plane nodes are.
+/// How many removed API server endpoints are kept as fallbacks. A cluster shutdown leaves one server in the EndpointSlice, and that server
+/// may never restart. Knowing three of five servers guarantees that one of them is in any quorum.
 const MAX_FORMER: usize = 2;
 /// How often an unchanged API server list is rewritten to its ConfigMap. A reinstallation may empty the ConfigMap, and the controller has
 /// no read access with which to notice that.

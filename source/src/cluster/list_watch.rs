@@ -31,7 +31,7 @@ const IDLE_LIMIT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
 /// The HTTP status for a resourceVersion that the server no longer has.
 const GONE: u16 = 410;
 
-/// Watches that all relist when one of them detects an etcd restore. Clones are the same group.
+/// A group of API watches that all relist when one of them detects an etcd restore. Clones refer to the same group.
 #[derive(Debug, Clone, Default)]
 pub struct WatchGroup {
     restored: watch::Sender<()>,
@@ -76,7 +76,7 @@ enum State<K> {
     Start,
     /// Request the page with this continue token.
     List(Option<String>),
-    /// Deliver the rest of a page, and then follow its continue token.
+    /// Deliver the remaining objects of a list page, then request the next page with the continue token, if there is one.
     Page(std::vec::IntoIter<K>, Option<String>),
     Verify,
     Connect,

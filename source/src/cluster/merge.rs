@@ -100,8 +100,8 @@ impl Merge {
 
     /// Applies an event from the watch at index `number`.
     pub(super) fn apply_event(&mut self, number: usize, news: WatchEvent) {
-        // Give up on listing pools only after Services have been listed. Before that, a 403 may only mean that the API server is starting
-        // and has not loaded its RBAC roles.
+        // The initial sync may skip pools that cannot be listed, but only once Services have been listed. Before that, a 403 may only mean
+        // that the API server is starting and has not loaded its RBAC roles.
         let has_services = |w: &Watch| w.kind == Kind::Service && w.ready;
         let may_skip_pools = !self.requires_pools && self.watches.iter().any(has_services);
         let Some(watch) = self.watches.get_mut(number) else {
@@ -244,7 +244,7 @@ impl Merge {
             let about = Subject::Kind { kind: w.kind };
             Some(Problem::new(about, Cause::Api { refusal }).so(consequence))
         });
-        // Only the problems within the reporting limit are cloned below, because a tenant can cause any number of problems, repeatedly.
+        // Tenants can create any number of invalid objects, so sort their kinds last and clone errors only up to the reporting limit.
         let mut watches: Vec<&Watch> = self.watches.iter().collect();
         watches.sort_by_key(|w| list::is_tenants(Some(w.kind)));
         let of_objects = watches.iter().flat_map(|w| w.problems.values().flatten());

@@ -88,8 +88,8 @@ impl ClusterSource {
         source
     }
 
-    /// Starts an agent's API watches. In a large cluster, the agent follows a checksum of all [`nodes`] from the controller instead of
-    /// watching them. The initial sync skips MetalLB kinds that the API server refuses to list, because ClusterIPs do not depend on them.
+    /// Starts an agent's API watches. In a large cluster, the agent does not watch all [`nodes`], but refetches them when a checksum from
+    /// the controller changes. The initial sync skips MetalLB kinds that cannot be listed, because ClusterIPs do not need them.
     pub fn of_agent(client: &Client, settings: &Settings, agent: Option<&nodes::Agent>) -> Self {
         let (sender, events) = mpsc::channel(QUEUE_CAPACITY);
         let mut watches = JoinSet::new();

@@ -35,7 +35,7 @@ pub struct Settings {
 }
 
 impl Default for Settings {
-    /// Watches MetalLB's objects in its default namespace.
+    /// The default settings, which read MetalLB's objects from `metallb-system`.
     fn default() -> Self {
         Self {
             namespace: METALLB_NAMESPACE.to_owned(),

@@ -167,7 +167,7 @@ pub(super) fn prefixed<'m>(
     )
 }
 
-/// Parses a boolean ferrolb annotation that defaults to `usual`. `so` states the effect of an invalid value in the error message.
+/// Parses a boolean `ferrolb.io/` annotation, which defaults to `usual`. The clause `so` is appended to the error for an invalid value.
 pub(super) fn parse_bool(
     map: &BTreeMap<String, String>,
     name: &str,

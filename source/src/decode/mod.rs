@@ -89,8 +89,8 @@ impl FieldError {
         self
     }
 
-    /// The effect to report for a field error other than the object's first. An error that names a fallback value inherits `main`, the
-    /// first error's effect, so that a rejected object's message promises no fallback. Any other error gets `Partial`.
+    /// The consequence to report for an object's second or later field error: `Partial` (only the field is ignored), unless the error names
+    /// a fallback value. Such an error takes `main`, the first error's consequence, because a rejected object uses no fallback.
     pub(crate) fn secondary_consequence(&self, main: Consequence) -> Consequence {
         match self.until {
             "" => Consequence::Partial,
@@ -229,8 +229,8 @@ fn coerce_value(
             let truth = text.parse::<bool>().ok().map(Value::from);
             let scalar = number.into_iter().chain(truth).find_map(&mut fits);
             scalar.or_else(|| {
-                // A lone string may stand for a one-item list. Skip fields that expect a struct, because serde would
-                // fill one from a list too.
+                // Try the string as a one-item list, unless the field expects a struct: serde would wrongly accept the list as the struct's
+                // fields.
                 let is_map = fits(Value::Object(Default::default())).is_some();
                 (!is_map).then(|| fits(vec![found.clone()].into()))?
             })

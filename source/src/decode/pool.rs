@@ -187,8 +187,8 @@ pub(super) fn ranges(field: &str, texts: &[String]) -> Result<Ranges, FieldError
     })
 }
 
-/// Merges a pool's overlapping ranges in place. Returns, for each overlap, the later and earlier list index and whether
-/// the ranges are equal.
+/// Merges a pool's overlapping ranges in place; an absorbed range becomes `None`. Returns (higher index, lower index, whether the two
+/// ranges are equal) for each overlapping pair found.
 fn unite(ranges: &mut [Option<AddressRange>]) -> Vec<(usize, usize, bool)> {
     let all = ranges.iter().enumerate();
     let mut order: Vec<(AddressRange, usize)> = all.filter_map(|(i, r)| Some(((*r)?, i))).collect();

@@ -15,9 +15,8 @@ use super::schema::{self, Type};
 /// The maximum number of unknown fields reported per object.
 const MAX_UNKNOWN_FIELDS: usize = 10;
 
-/// Restrictive fields, whose misspelling rejects the whole object. Ignoring one could admit every client, announce from every node or serve
-/// every namespace. Without `namespace` or `selector`, a running Service would change identity or lose its endpoints. Traffic policies are
-/// not listed, because they forbid nothing.
+/// The manifest fields whose misspelling rejects the whole object. Ignoring such a typo could admit every client, announce from every node,
+/// serve every namespace, or change a Service's namespace or endpoints. Traffic policies are not listed: they restrict no access.
 const LIMITS: [&str; 21] = [
     "autoAssign",
     "avoidBuggyIPs",

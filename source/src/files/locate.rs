@@ -34,7 +34,8 @@ fn walk(document: &str, root: &Spanned<Tree>, path: &str, above: usize) -> usize
         let next = match &node.value {
             Tree::Map(map) => key(map, rest),
             Tree::List(list) => index(rest).and_then(|(i, rest)| Some((list.get(i)?, rest))),
-            // MetalLB's old configuration is YAML in a block scalar: its first line follows the line of the indicator.
+            // The field may be in YAML embedded as a block scalar, as in MetalLB's legacy ConfigMap. That YAML starts on the line after the
+            // `|` or `>`.
             Tree::Leaf(Some(text)) => {
                 if let Some(indicator) = block(document, line)
                     && let Ok(inner) = yaml::read::<Spanned<Tree>>(text, MAX_DEPTH)

@@ -49,7 +49,8 @@ struct Delivered {
 pub struct Settle {
     settle: Duration,
     entries: BTreeMap<Identity, Entry>,
-    /// The loaded objects that have vanished from the manifests, and since when. `None` if the object may be in an unreadable file.
+    /// The loaded objects that have vanished from the manifests, each with the time when it vanished. The time is `None` if the object may
+    /// still be in an unreadable file.
     missing: BTreeMap<Identity, Option<Instant>>,
     /// The problems for objects that are defined in more than one file.
     duplicates: BTreeMap<Identity, Vec<Problem>>,
@@ -123,7 +124,8 @@ impl Settle {
         delivered.map(|d| &*d.origin.file).collect()
     }
 
-    /// Updates a manifest error to say that the object's previous version stays in use, if so. The file parser has no earlier state.
+    /// Changes a manifest error's consequence to `Kept` if an earlier version of the object stays in use, which the file parser cannot
+    /// know. `hiding` lists the unreadable files whose earlier objects stay in use.
     fn qualify(&self, problem: &mut Problem, hiding: &BTreeSet<&str>) {
         let identity = match &problem.subject {
             Subject::Object { kind, key } => Some((*kind, key.clone())),

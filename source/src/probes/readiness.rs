@@ -97,8 +97,8 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    /// Removes the EndpointSlices with readiness probes from `batch`, for `complete` to add back. Returns the probes to start (`Some`) and
-    /// to stop (`None`).
+    /// Takes the EndpointSlices with readiness probes out of `batch`; `complete` adds them back with probe results. Returns the probes to
+    /// start, each with its initial state, and the probes to stop, each with `None`.
     pub(super) fn apply_batch(
         &mut self,
         batch: &mut Batch,
@@ -297,7 +297,7 @@ fn mark_unready(slice: &EndpointSlice, is_failing: impl Fn(&Probe) -> bool) -> E
     slice
 }
 
-/// A copy of `slice` with every probed endpoint marked not ready, so that it is equal on nodes with different probe results.
+/// A copy of `slice` with every probed endpoint marked not ready, so that nodes can compare slices regardless of their probe results.
 pub fn without_results(slice: &EndpointSlice) -> EndpointSlice {
     mark_unready(slice, |_| true)
 }

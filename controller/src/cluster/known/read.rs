@@ -15,7 +15,8 @@ use crate::cluster::verdict::NAME;
 /// How long startup waits for the ConfigurationState.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads the `knownAddresses` of `class`. Returns `None` if they are absent or unreadable, and logs a failed request.
+/// Reads the IP ranges from which the controller of `class` could have assigned VIPs (the ConfigurationState's `status.knownAddresses`).
+/// Returns `None` if they are absent or unreadable, and logs a failed request.
 pub async fn read(
     client: &Client,
     namespace: &str,

@@ -12,8 +12,8 @@ pub(super) enum History {
     Same,
     /// etcd's history was rewritten, as by a restore from backup.
     Diverged,
-    /// The etcd restore check is inconclusive, because the reread object may have changed after the watch's last event. Only a read at the
-    /// watch's exact resourceVersion can decide.
+    /// The watch cannot tell whether etcd was restored: the object that it reread as a check may have changed normally since the last
+    /// event. Only a read at the watch's exact resourceVersion can decide.
     Unknown,
 }
 
@@ -73,7 +73,8 @@ impl Position {
         (!terms.is_empty()).then(|| terms.join(","))
     }
 
-    /// Checks for an etcd restore, given a fresh list of the last changed object: the list's resourceVersion and the object found.
+    /// Detects an etcd restore by comparing the watch's most recently changed object with a fresh read of it. `revision` is the read's
+    /// resourceVersion, and `found` is the object, if it exists.
     pub(super) fn compare(&self, revision: Option<&str>, found: Option<&ObjectMeta>) -> History {
         let (Some(own), Some(revision)) = (number(&self.version), revision.and_then(number)) else {
             return History::Unknown;

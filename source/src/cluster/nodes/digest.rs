@@ -10,7 +10,7 @@ use crate::decode::Decoded;
 
 /// The Lease annotation in which the controller publishes its digest of all Nodes.
 pub(super) const ANNOTATION: &str = "ferrolb.io/node-digest";
-/// The maximum number of recently changed Nodes listed in a digest.
+/// The maximum number of recently changed Nodes that the controller names alongside its checksum of all Nodes.
 pub(super) const MAX_NAMED_NODES: usize = 32;
 /// The hash of a Node that does not exist.
 const GONE: u64 = 0;
@@ -111,7 +111,7 @@ impl Hashes {
         }
     }
 
-    /// Whether `digest` matches the locally known Nodes.
+    /// Whether the controller's checksum of all Nodes, `digest`, matches the locally cached Nodes.
     pub(super) fn match_with(&self, digest: &Digest) -> bool {
         self.sum == digest.sum
     }
@@ -124,8 +124,8 @@ impl Hashes {
     }
 }
 
-/// Hashes a Node's `Debug` output, which covers all present and future fields and is the same on every CPU architecture. If the output
-/// differs between ferrolb versions, their digests do not match, which is safe.
+/// Hashes a Node's `Debug` output, which covers every decoded field and is the same on every CPU architecture. If the output differs
+/// between ferrolb versions, an agent's hashes mismatch the controller's, and the agent falls back to watching all Nodes.
 fn hash(name: &str, node: &Decoded) -> u64 {
     let hash = Sha256::digest(format!("{name} {node:?}"));
     let bytes = hash.iter().take(8);

@@ -79,7 +79,8 @@ pub(in crate::cluster) async fn follow(
     }
 }
 
-/// Tracks all Nodes, by watch or by the controller's Node digest. The methods return `None` once the event receiver is dropped.
+/// Keeps an agent's Nodes current, either by watching them all or by fetching those that the controller reports as changed. The methods
+/// return `None` once the event receiver is dropped.
 struct Follower {
     client: Client,
     group: WatchGroup,
@@ -110,8 +111,8 @@ impl Follower {
         }
     }
 
-    /// Follows the controller's Node digests until they stop or no longer match, and returns the reason. Still watches the local Node,
-    /// because a drain or shutdown must not wait for the controller.
+    /// Fetches the Nodes that the controller reports as changed, until its checksum of all Nodes stops arriving or mismatches; returns
+    /// which happened. Still watches the local Node, because a drain or shutdown must not wait for the controller.
     async fn follow_digests(&mut self, mut digest: Digest) -> Option<&'static str> {
         let mut own = Watch::start(
             &self.client,

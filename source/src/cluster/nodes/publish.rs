@@ -17,10 +17,11 @@ use crate::cluster::access::refusal;
 use crate::cluster::list_watch::WatchGroup;
 use crate::cluster::watch::Resource;
 
-/// The minimum interval between writes of the Node digest Lease.
+/// The minimum interval between writes of the Lease that holds the controller's checksum of all Nodes.
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Keeps the Node digest in the agents' namespace up to date until the future is dropped. Writes nothing while the Node watch is failing.
+/// Publishes a checksum of all Nodes in a Lease in `namespace`, so that agents need not watch every Node. Runs until the future is dropped,
+/// and writes nothing while the Node watch is failing.
 pub async fn publish(client: Client, namespace: String) {
     let mut nodes = Watch::start(&client, &WatchGroup::default(), Resource::nodes());
     let leases = Api::namespaced(client, &namespace);
