@@ -39,20 +39,22 @@ pub enum ExternalIps {
     Off,
 }
 
-/// Facts about this node and the other members that do not come from Node objects.
+/// Facts about this node and the other cluster members (nodes that run ferrolb) that do not come from Node objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Nodes {
     /// This node's IPs, at most one per family. They are the source IPs of the node's own connections to Services.
     pub own: Vec<IpAddr>,
-    /// Member names by the IP at which each member listens. A member may have no Node object.
+    /// The node name of each ferrolb cluster member, by the IP at which its agent listens. A member may have no Node object.
     pub members: BTreeMap<IpAddr, String>,
     /// Load-balancer IPs that another LAN host uses. The proxy does not serve them.
     pub hosts: BTreeSet<IpAddr>,
-    /// The externalIPs that a member announces or has announced. The member answers ARP or NDP for them, but they are not its own IPs.
+    /// The externalIPs that a ferrolb node announces or has announced as VIPs. That node answers ARP or NDP for them,
+    /// but they are not node IPs.
     pub announced: BTreeSet<IpAddr>,
     /// The LANs that connect this node to the other members. `None`: not known yet.
     pub lans: Option<Arc<Lans>>,
-    /// The nodes that count as Down, for callers without liveness updates. Their endpoints get new connections only as a last resort.
+    /// The names of failed nodes, for callers that supply no node liveness updates. Endpoints on these nodes get new
+    /// connections only as a last resort.
     pub unreachable: BTreeSet<String>,
     /// The prefixes that this node announces by BGP. Traffic to their unused IPs is rejected, because it would loop back to the router.
     pub aggregates: BTreeSet<IpNet>,
@@ -78,7 +80,7 @@ pub struct Config {
     pub bridged_pods: bool,
     /// The forwarding method (NAT or DSR) if neither a Service nor its pool names one.
     pub forwarding: Forwarding,
-    /// Whether direct forwarding (DSR) can steer packets ahead of the datapath. Set by [`crate::run::Proxy`].
+    /// Whether this node's kernel supports direct forwarding (direct server return, DSR). Set by [`crate::run::Proxy`].
     pub can_steer: bool,
     /// The channel that reports to peers the DSR flows which this node still serves although their clients now hash to other nodes.
     pub kept: watch::Sender<Option<KeptFlows>>,

@@ -346,7 +346,7 @@ impl Meter {
         self.repairs.inc();
     }
 
-    /// Counts the packets that direct forwarding sent to another node, and the packets that their target node did not know and passed on.
+    /// Adds to two DSR metrics: packets sent to another node, and packets that a node passed on because it did not have their connection.
     pub(crate) fn steered(&self, [steered, second_chances]: [u64; 2]) {
         self.steered.inc_by(steered);
         self.second_chances.inc_by(second_chances);

@@ -108,7 +108,7 @@ impl Planner {
         self.state.has_more_dirty_than(MAX_REAL_SERVERS_PER_PASS)
     }
 
-    /// Lets the next sync passes begin with the changed Services that have a VIP or one of these virtual servers.
+    /// Moves changed Services to the front of the sync queue if they have a VIP or one of the virtual `servers`.
     pub(crate) fn prioritize(&mut self, servers: &[FrontKey]) {
         let holders = servers.iter().filter_map(|key| self.plans.holder(key));
         self.state

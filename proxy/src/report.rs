@@ -41,8 +41,8 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Creates a reporter. `programmed` has each IP whose Services are all programmed in its family, even without endpoints (they reject
-    /// cleanly), and is complete after the first sync pass. `services` gets the status of every Service that a pass touched.
+    /// Creates the proxy's status reporter. `programmed` receives each IP once all Services on it are programmed, even without endpoints,
+    /// and is complete after the first sync. `services` receives the status of every Service that a sync touched.
     pub fn new(
         programmed: delta::Sender<IpAddr, ()>,
         status: watch::Sender<Snapshot>,

@@ -31,7 +31,7 @@ mod tests;
 pub struct Proxy {
     kind: Kind,
     kernel: Box<LinuxKernel>,
-    /// `None` if the kernel does not support direct forwarding.
+    /// The kernel client for direct forwarding (DSR). `None` if the kernel does not support direct forwarding.
     steering: Option<LinuxSteeringKernel>,
     linux: LinuxConfig,
     feed: PeerFeed,
@@ -78,7 +78,8 @@ impl Proxy {
         self.steering.is_some()
     }
 
-    /// Runs the [sync loop](sync_loop::run). The other datapath's leftover rules serve until the initial sync ends, and are then removed.
+    /// Runs the [sync loop](sync_loop::run). After a switch between IPVS and nftables, the previous datapath's rules serve until the
+    /// initial sync ends, and are then removed.
     pub async fn run(
         self,
         mut config: Config,
@@ -120,7 +121,7 @@ impl Proxy {
     }
 }
 
-/// After the initial sync, records the datapath `serving` in the state directory, and removes the other datapath.
+/// After the initial sync, records `serving` (IPVS or nftables) in the state directory, and removes the other datapath's kernel state.
 async fn complete_switch(
     serving: Kind,
     linux: LinuxConfig,

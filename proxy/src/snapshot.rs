@@ -36,7 +36,7 @@ pub const UNREACHABLE_ENDPOINTS: &str = kinds::UNREACHABLE_ENDPOINTS;
 pub struct Snapshot {
     /// The initial sync is in progress, and the datapath is not failing.
     pub is_starting: bool,
-    /// All Services have been programmed once, and a sync pass has ended in which the kernel did not fail.
+    /// Whether the initial sync has ended and the datapath has worked at least once since. Stays true after later failures.
     pub passed: bool,
     /// Since when kernel errors have kept this node from serving any Service. `None`: the datapath is not failing.
     pub failing_since: Option<Instant>,
@@ -140,7 +140,7 @@ pub struct ServerStatus {
 }
 
 impl ServiceStatus {
-    /// The reason and the problem if the Service is denied a frontend or scheduler that it requests.
+    /// The status reason and problem, if this node refuses an IP, port or IPVS scheduler that the Service requests.
     pub fn refusal(&self) -> Option<(Reason, &Problem)> {
         let first = self.problems.first()?;
         let servers = self.ports.iter().flat_map(|p| &p.servers);
@@ -193,8 +193,8 @@ fn bound_external_ips(plan: &ServicePlan) -> BTreeSet<IpAddr> {
     bound.map(|(front, _)| front.addr).collect()
 }
 
-/// How many ready pods a Service has on this node. Terminating ones may still get traffic, but they do not count: load balancers
-/// should go elsewhere before they end. A pod may have an address in each family, so the family with more of them counts.
+/// How many ready pods a Service has on this node, in the IP family that has more. Terminating pods do not count, so that load balancers
+/// move away before those pods exit.
 fn ready_here(plan: &ServicePlan) -> usize {
     let ready = |family| {
         let all = plan.backends.iter().flatten();

@@ -61,7 +61,7 @@ pub struct State {
     /// Pod objects, which only a manifest directory supplies.
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     proxy: ProxyConfig,
-    /// Whether the timeouts or limits in `proxy` have changed since the last `take_tuning`.
+    /// Whether the configured IPVS timeouts, conntrack settings or excluded CIDRs have changed since the last `take_tuning`.
     tuning: bool,
     own: String,
     own_addresses: Vec<IpAddr>,
@@ -85,7 +85,7 @@ pub struct State {
     unsteered: BTreeSet<ObjectKey>,
     lans: Option<Arc<Lans>>,
     aggregates: BTreeSet<IpNet>,
-    /// Nodes that became ready or unready.
+    /// The names of the Nodes whose readiness has changed since Services were last taken for a sync.
     readiness_changed: BTreeSet<String>,
     /// The other nodes' liveness, with the endpoints on [`Nodes::unreachable`] marked Down.
     peers: Peers,
@@ -93,7 +93,7 @@ pub struct State {
     published_peers: Peers,
     unreachable: BTreeSet<String>,
     failed: FailedEndpoints,
-    /// Member names by the IP at which each member listens.
+    /// The node name of each ferrolb cluster member, by the IP at which its agent listens.
     members: BTreeMap<IpAddr, String>,
     dirty: Dirty,
     backlog: Backlog,
@@ -299,7 +299,8 @@ impl State {
         sizes.try_fold(most, usize::checked_sub).is_none()
     }
 
-    /// Moves newly dirty Services ahead of the others, if they are `active` or have a VIP. A failover may bring a VIP's clients here.
+    /// Moves changed Services to the front of the sync queue if they have recent clients (`active`) or a VIP. An idle VIP counts too,
+    /// because a failover may bring its clients to this node.
     pub(crate) fn prioritize(&mut self, active: &BTreeSet<&ObjectKey>) {
         let has_vip = |s: &&Arc<Service>| s.vips().next().is_some() || !s.external_ips.is_empty();
         let external = self.services.values().filter(has_vip).map(|s| &s.key);
@@ -319,7 +320,7 @@ impl State {
         dirty
     }
 
-    /// Takes the Services that became dirty since the last call, without the backlog.
+    /// Takes the Services that changed since the last call, but not those already queued for a later sync.
     fn take_new(&mut self) -> Dirty {
         let nodes = std::mem::take(&mut self.readiness_changed);
         if !nodes.is_empty() {
@@ -391,14 +392,14 @@ impl State {
         &self.failed
     }
 
-    /// Whether the endpoints on a node are Suspect or Down.
+    /// Whether the endpoints on `node` are suspected or known to be unreachable.
     pub(crate) fn is_unreachable(&self, node: &str) -> bool {
         self.peers
             .get(node)
             .is_some_and(|peer| peer.endpoints != PeerState::Up)
     }
 
-    /// Whether the endpoints on this endpoint's node are Up, Suspect or Down.
+    /// The endpoint's liveness (Up, Suspect or Down), which is tracked per node.
     pub(crate) fn liveness(&self, endpoint: &Endpoint) -> PeerState {
         self.failure(endpoint)
             .map_or(PeerState::Up, |(_, state)| state)
@@ -442,7 +443,8 @@ impl State {
             .chain(object.filter(|a| !self.own_addresses.contains(a)))
     }
 
-    /// The IPs that serve NodePorts: the Node's IPs and interface IPs that no Service has, filtered by `nodePortAddresses`.
+    /// The IPs that serve NodePorts, filtered by `nodePortAddresses`: all of the Node's IPs, plus any interface IP that
+    /// is not a Service IP.
     pub fn node_port_addresses(&self) -> impl Iterator<Item = IpAddr> + '_ {
         let serve = &self.proxy.node_port_addresses;
         let own = self.own_addresses().filter(|a| serve.serve(*a, true));
@@ -486,7 +488,7 @@ impl State {
         self.ownership.api_ports(addr).next().is_some()
     }
 
-    /// The index of who owns each IP.
+    /// The index from an IP to its users, such as a node, pod, Service, gateway or LAN host.
     pub fn ownership(&self) -> &Ownership {
         &self.ownership
     }
@@ -614,7 +616,7 @@ impl State {
         self.outside.is_checked(addr)
     }
 
-    /// Whether the neighbour table shows that another member has the address.
+    /// Whether the ARP or NDP neighbour table shows that the externalIP `addr` belongs to another ferrolb node.
     pub fn is_seen_on_a_member(&self, addr: IpAddr) -> bool {
         self.outside.is_seen_on_a_member(addr)
     }
@@ -681,8 +683,8 @@ impl State {
         self.unknown_schedulers =
             self.unknown_schedulers + usize::from(is_unknown(&new)) - usize::from(is_unknown(&old));
         for place in self.ownership.set_service(old.as_deref(), new.as_deref()) {
-            // When a Service gains or loses an IP, replan only the Services that list the IP in `spec.externalIPs`: no
-            // others yield to that Service.
+            // When a Service gains or loses an IP, replan the Services that list that IP in `spec.externalIPs`. Only an externalIP is
+            // refused because another Service has the IP.
             if let Place::Address(addr) = place {
                 let users = self.ownership.external(addr);
                 self.dirty.services.extend(users.cloned());

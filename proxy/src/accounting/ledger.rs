@@ -18,7 +18,7 @@ use crate::linux::ipvs::VirtualServerId;
 const MAX_OUTCOMES: usize = 100_000;
 /// A connection counts as lost when its handshake has been pending for this long.
 const MAX_WAIT: Duration = Duration::from_secs(1);
-/// The conntrack entry age which proves that a SYN has waited for `MAX_WAIT`, given that conntrack rounds times down.
+/// A conntrack entry this many seconds old proves that its SYN has gone unanswered for `MAX_WAIT`. The extra second allows for rounding.
 const OVERDUE_SECONDS: u32 = 2;
 
 /// The key of a connection: conntrack's ID, which is only a 32-bit hash, and the client's port. Byte arrays avoid padding.
@@ -61,9 +61,11 @@ pub(super) struct Ledger {
     waiting: HashMap<Id, Instant>,
     /// The sequence number of the conntrack dump that is running, or comes next.
     listing: u8,
-    /// The traffic of the previous conntrack dump's connections, as of that dump. `None` until the first dump has ended.
+    /// The summed traffic counters of all connections in the previous conntrack dump, as that dump showed them. `None`
+    /// before the first dump has ended.
     known_before: Option<Sums>,
-    /// The traffic of the previous conntrack dump's connections, as of their end or of the current dump.
+    /// The summed traffic counters of the connections that were in the previous conntrack dump, as since updated by a
+    /// destroy event or by the current dump.
     known_now: Sums,
     /// The traffic of the current conntrack dump's connections.
     listed: Sums,
@@ -187,8 +189,8 @@ impl Ledger {
         );
     }
 
-    /// Ends a conntrack dump, and adds the traffic since the previous one. The pending destroy events must have gone to `end` first. If an
-    /// event was missed, its virtual server loses at most the traffic of its long connections between two dumps.
+    /// Ends a conntrack dump, and adds the traffic since the previous dump to the totals. Pass all pending destroy events to `end` first. A
+    /// missed event undercounts only its own virtual server's traffic between these two dumps.
     pub(super) fn finish_listing(&mut self) {
         for (id, before) in self.known_before.take().unwrap_or_default() {
             let now = self.known_now.get(&id).copied().unwrap_or_default();

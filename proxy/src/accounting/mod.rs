@@ -20,7 +20,8 @@ use ledger::{Ledger, Totals};
 
 /// The pause after a conntrack dump, per dumped entry. Dumping an entry takes about 3 µs, mostly in the kernel.
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(750);
-/// The longest pause between conntrack dumps. `losses` waits at most five minutes for a dump to show replies on long-lived UDP flows.
+/// The longest pause between conntrack dumps. Only a dump shows replies on long-lived UDP flows, and lost-connection detection waits at
+/// most five minutes for such a reply.
 const MAX_PAUSE: Duration = Duration::from_secs(200);
 /// A dump makes the kernel destroy expired entries, so destroy events are drained each time this many entries have been read.
 const MAX_ENTRIES_BETWEEN_COLLECTIONS: u64 = 1024;
@@ -60,7 +61,7 @@ impl Accounting {
         std::mem::take(&mut lock(&self.totals).outcomes)
     }
 
-    /// Drops the counters of removed virtual servers, and of destinations that other programs translate.
+    /// Drops the traffic counters for which `exists` is false: those of removed virtual servers, and of other programs' DNAT rules.
     pub(crate) fn retain(&self, exists: impl Fn(&VirtualServerId) -> bool) {
         lock(&self.totals).traffic.retain(|id, _| exists(id));
     }

@@ -89,7 +89,7 @@ impl Desired {
         &self.lowered
     }
 
-    /// The status of a Service with this plan, without checking whether the Service is programmed.
+    /// Builds a Service's status from its plan (frontends and endpoints), without checking whether the Service is programmed.
     pub fn status(
         &self,
         state: &State,

@@ -125,8 +125,8 @@ impl Filtered {
             || Packets::Replies.are_blocked(self.answers)
     }
 
-    /// Records the current DROP-policy chains. Returns the chains that no client is known to pass: none has passed since they appeared, or
-    /// the latest requests were lost. Such a chain is not yet a problem, because there may have been no clients.
+    /// Records the current DROP-policy firewall chains. Returns those on the path of client requests, if no request has passed since the
+    /// chains changed or the latest requests were lost. The chains are only suspects, because there may have been no clients.
     pub fn untried(&mut self, chains: &[StrictChain]) -> &[StrictChain] {
         let request_filters = self.firewall(chains).request_chains();
         let passed = self.passed;

@@ -7,14 +7,15 @@ use rules::{MARKS, guard, intact, unmark_element};
 
 pub(crate) mod rules;
 
-/// After a ruleset flush, this many consecutive checks must find the proxy's nftables tables intact. By then, the separate connection
-/// hand-back task has repaired its tables too.
+/// After a ruleset flush, TCP segments unknown to conntrack are dropped until this many consecutive checks find the proxy's nftables tables
+/// intact. The wait lets the task that forwards such segments to a VIP's previous owner repair its tables too.
 const MIN_CLEAN_CHECKS: u32 = 2;
 /// After a ruleset flush, TCP segments unknown to conntrack are dropped for at most this many periodic table checks. The limit exists
 /// because the segments may belong to a host socket.
 const MAX_CHECKS_WHILE_DROPPING: u32 = 12;
 
-/// Removes the table `ferrolb_intact`. The kernel removes the guard table when its netlink socket closes.
+/// Removes `ferrolb_intact`, one of the two nftables tables that protect connections from a ruleset flush. The kernel removes the other,
+/// `ferrolb_flush_guard`, when the netlink socket that owns it closes.
 pub(crate) async fn remove() -> Result<(), KernelError> {
     Nft::open(intact())?.delete_if_present().await
 }
@@ -27,7 +28,8 @@ pub(crate) struct FlushGuard {
 }
 
 impl FlushGuard {
-    /// Creates the flush guard's two nftables tables. Fails before Linux 5.12, where no table survives a ruleset flush.
+    /// Creates the two nftables tables that keep `nft flush ruleset` from resetting connections. Fails before Linux
+    /// 5.12, where no table survives a flush.
     pub(crate) async fn start() -> Result<Self, KernelError> {
         let mut this = Self {
             guard: Nft::open(guard())?,
@@ -52,8 +54,8 @@ impl FlushGuard {
         self.intact.has_element(MARKS, &unmark_element()).await
     }
 
-    /// Stops dropping unknown TCP segments once the proxy's nftables tables are restored. Call after each check of
-    /// those tables; drop the guard on an error.
+    /// After a ruleset flush, stops dropping TCP segments unknown to conntrack once the proxy's nftables tables are intact (`are_whole`)
+    /// again. Call this after each check of those tables, and discard `self` on an error.
     pub(crate) async fn check(&mut self, are_whole: bool) -> Result<(), KernelError> {
         if self.intact.intact().await? && self.has_element().await? {
             return Ok(());

@@ -11,8 +11,8 @@ use crate::linux::nft::rule::{
     Chain, Data, Element, Field, HookPoint, Key, Rule, SetDef, Table, Value, Verdict,
 };
 
-/// The guard table's name. The trailing space makes ferrolb's nftables client set the owner flag. The kernel refuses a ruleset file that
-/// names another process's table, but `nft` drops the space when it reads its own listing, so a saved ruleset still loads.
+/// The name of the nftables table that survives a ruleset flush. The trailing space makes ferrolb set the table's `owner` flag. `nft` drops
+/// the space when it loads a saved ruleset, so the load does not touch the owned table, which the kernel would refuse.
 const GUARD: &str = "ferrolb_flush_guard ";
 const INTACT: &str = "ferrolb_intact";
 pub(crate) const MARKS: &str = "marks";
@@ -51,8 +51,9 @@ pub(crate) fn guard() -> Table {
     }
 }
 
-/// The table that clears the flush guard's drop mark. A ruleset flush empties all maps at once, and then unhooks the chains one by one. So
-/// this table acts through a map, and stops together with the maps of direct forwarding and hand-back.
+/// The nftables table that unmarks TCP segments unknown to conntrack, so that they are dropped only after a ruleset flush. The table acts
+/// through a map, because a flush empties all maps at once but unhooks chains one by one. Dropping thus starts just when the maps that
+/// forward such segments to other nodes become empty.
 pub(crate) fn intact() -> Table {
     let marks = SetDef::plain(
         MARKS,

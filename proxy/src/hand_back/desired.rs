@@ -20,7 +20,7 @@ use crate::linux::nft::rule::{Key, Value};
 struct Address {
     owner: Owner,
     slots: Slots,
-    /// Whether the VIP is in the nftables set `ADDRESSES`, so that its unknown TCP segments are offered to its previous owners.
+    /// Whether the VIP is in the nftables set `ADDRESSES`, so that TCP segments unknown to conntrack go to the VIP's previous owners.
     is_listed: bool,
     /// Whether the VIP is in the nftables set `BLOCKED`, because a node that may have its older connections returns no path probes.
     is_blocked: bool,
@@ -34,7 +34,7 @@ pub(super) struct Desired {
     shared: BTreeSet<Item>,
     stale: BTreeSet<IpAddr>,
     are_neighbours_stale: bool,
-    /// The VIPs that will soon stop offering unknown TCP segments to one of their previous owners.
+    /// The VIPs for which this node will soon stop forwarding TCP segments unknown to conntrack to one of the previous owner nodes.
     expiring: BTreeSet<IpAddr>,
 }
 
@@ -122,8 +122,8 @@ impl Desired {
         ops
     }
 
-    /// Recomputes which nodes are offered each changed VIP's unknown TCP segments. The VIP's current owner is included before the VIP
-    /// moves, so a failover needs no update.
+    /// For each changed VIP, recomputes the nodes to which TCP segments unknown to conntrack are forwarded. The VIP's current owner is
+    /// included in advance, so a failover to this node needs no nftables update.
     fn renew_addresses(
         &mut self,
         neighbours: &Neighbours,
@@ -145,8 +145,8 @@ impl Desired {
         for ip in std::mem::take(&mut self.stale) {
             let address = self.addresses.entry(ip).or_default();
             let before = address_items(ip, address);
-            // Skip a VIP without a layer 2 owner, such as one that only BGP announces. Other nodes have no hand-back rules for that VIP, so
-            // they would reset the unknown TCP segments offered to them instead of returning them.
+            // Skip a VIP without a layer 2 owner, such as one that only BGP announces. Other nodes have no rules to return a forwarded TCP
+            // segment for that VIP, so a node that does not have the connection would reset it.
             if address.owner.is_none() && before.is_empty() {
                 self.addresses.remove(&ip);
                 continue;
@@ -186,8 +186,8 @@ impl Desired {
         }
     }
 
-    /// Recomputes and returns each LAN's nftables elements. Unknown TCP segments for any VIP are offered to the nodes that may have
-    /// announced a VIP unnoticed, until those nodes have had time to report their connections.
+    /// Recomputes and returns each LAN's nftables set elements. A node that was out of contact may have announced any VIP, so TCP segments
+    /// unknown to conntrack are forwarded to that node until it has had time to report its connections.
     fn renew_lans(&mut self, neighbours: &Neighbours, lans: &Lans, now: Instant) -> BTreeSet<Item> {
         let (mut before, mut items) = (std::mem::take(&mut self.lans), BTreeSet::new());
         let usable = neighbours.usable();
@@ -215,12 +215,12 @@ impl Desired {
         items
     }
 
-    /// Whether there is at least one VIP and one neighbour node. Otherwise the hand-back table is not needed.
+    /// Whether this node needs the nftables table that forwards TCP segments to previous VIP owners: it knows a VIP and a neighbour node.
     pub(super) fn needs_table(&self) -> bool {
         !self.addresses.is_empty() && !self.shared.is_empty()
     }
 
-    /// The IPs of the neighbour nodes to which unknown TCP segments for the VIPs in `about` are handed back.
+    /// The IPs of the neighbour nodes to which this node forwards TCP segments that are for a VIP in `about` and unknown to conntrack.
     pub(super) fn targets_for(&self, about: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         let addresses = about.iter().filter_map(|ip| self.addresses.get(ip));
         let all = addresses

@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use crate::linux::KernelError;
 use crate::linux::conntrack::{Dump, Filter, Flows, Phase};
 
-/// The maximum number of route lookups in one connection count. Further clients are treated as external.
+/// The maximum number of route lookups per conntrack scan to tell local pods from external clients. Further clients count as external.
 const MAX_ROUTE_LOOKUPS: usize = 4096;
 
 /// The number of flows per VIP. VIPs without flows are omitted.

@@ -29,7 +29,7 @@ pub(super) struct Kept {
     former: BTreeMap<IpAddr, u8>,
     /// How many connections to former VIPs the last conntrack scan found. `None` before the first scan.
     connections: Option<usize>,
-    /// When a VIP last left this node. `None` once a full connection count has run since.
+    /// When a VIP last left this node. Reset to `None` once a later conntrack scan has counted the remaining connections.
     moved: Option<Instant>,
     began: Instant,
     earliest: Instant,
@@ -79,7 +79,8 @@ impl Kept {
         }
     }
 
-    /// Treats every VIP of another node as a former VIP, because a second speaker on this node may have announced it.
+    /// Treats every VIP that this node does not own as one that may still have connections here, because MetalLB's speaker on this node may
+    /// have announced the VIP.
     pub(super) fn keep_all(&mut self) {
         self.former
             .extend(self.all.difference(&self.own).map(|vip| (*vip, 0)));
@@ -89,7 +90,7 @@ impl Kept {
         &self.own
     }
 
-    /// Brings the next connection count forward, for a status request.
+    /// Brings forward the next conntrack scan for connections to this node's former VIPs, so that a status request gets a fresh count.
     pub(super) fn expedite_count(&mut self, now: Instant) {
         self.due = self.due.min(now + MOVE_DELAY);
     }
@@ -135,7 +136,8 @@ impl Kept {
         Report::Kept(buckets)
     }
 
-    /// How many connections to former VIPs pass through this node. `None` until conntrack is scanned after the node's last VIP left.
+    /// How many connections to this node's former VIPs still pass through it. `None` while the node owns a VIP, and until the first
+    /// conntrack scan after its last VIP left.
     pub(super) fn connections(&self) -> Option<usize> {
         if !self.own.is_empty() || self.moved.is_some() {
             return None;

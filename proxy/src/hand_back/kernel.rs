@@ -15,8 +15,8 @@ pub(super) enum Method {
     Fwd,
 }
 
-/// Chooses `dup` or `fwd`: the statement in an earlier agent's hand-back tables, or else the best one that the kernel supports. Loads
-/// kernel modules, and changes nothing else.
+/// Chooses nftables `dup` or `fwd` for sending TCP segments to a VIP's previous owner: whichever an earlier agent's tables use, or else the
+/// best that the kernel supports. Loads kernel modules, and changes nothing else.
 pub(super) async fn method() -> Result<Method, KernelError> {
     // Look for existing tables first: the kernel pauses after a trial nftables transaction, which would delay the proxy's first sync.
     for table in all_tables() {
@@ -43,13 +43,13 @@ async fn try_table(table: Table) -> Result<(), KernelError> {
     nft.check().await
 }
 
-/// Returns a warning if the kernel supports neither nftables `dup` nor `fwd` for connection hand-back.
+/// Returns a warning if the kernel has neither nftables `dup` nor `fwd`, and so cannot forward connections to a VIP's previous owner.
 pub async fn missing_hand_back() -> Option<String> {
     let error = method().await.err()?;
     matches!(error, KernelError::Missing { .. }).then(|| super::table::unavailable(&error))
 }
 
-/// Removes the hand-back nftables tables, if there are any.
+/// Removes the nftables tables for hand-back (forwarding existing connections to a VIP's previous owner), if there are any.
 pub(crate) async fn remove() -> Result<(), KernelError> {
     for table in all_tables() {
         Nft::open(table)?.delete_if_present().await?;

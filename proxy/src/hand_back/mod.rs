@@ -25,7 +25,7 @@ pub use crate::compat::hand_back::run;
 pub struct Status {
     /// Whether a VIP's new owner can forward the segments of this node's existing TCP connections back to this node.
     pub is_on: bool,
-    /// How many connections still pass through this node. `None`: the node announces a VIP, or has not counted
+    /// How many connections to this node's former VIPs still pass through it. `None`: the node announces a VIP, or has not counted
     /// connections since its last VIP left.
     pub connections: Option<usize>,
     /// Warnings that explain why a VIP move may reset connections.
@@ -43,7 +43,8 @@ impl Default for Status {
     }
 }
 
-/// Removes the previous agent's hand-back tables. Errors are only logged: an agent without permission has no tables of its own.
+/// Removes the previous agent's nftables tables for hand-back (forwarding connections to a VIP's previous owner). Errors are only logged,
+/// because an agent may run without CAP_NET_ADMIN on purpose.
 pub async fn switch_off() {
     if let Err(error) = kernel::remove().await {
         tracing::debug!(%error, "cannot remove the hand-back tables");

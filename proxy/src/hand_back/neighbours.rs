@@ -14,7 +14,8 @@ use ferrolb_api::internal::{PeerState, Peers};
 const FLUSHED_AFTER: u32 = 2;
 /// After this many lost probes in a row, the path to a neighbour counts as blocked.
 pub(super) const BLOCKED_AFTER: u32 = 6;
-/// After this many lost probes in a row, hand-back stops using a node that has lost its nftables tables or has left the cluster.
+/// After this many lost probes in a row, TCP segments are no longer forwarded to a previous VIP owner that has lost its nftables tables or
+/// has left the cluster.
 pub(super) const REMOVED_AFTER: u32 = 10;
 /// The number of probe rounds between two probes to a neighbour node that has lost [`REMOVED_AFTER`] probes in a row.
 const SLOW_PROBE_INTERVAL: u32 = 8;
@@ -25,7 +26,8 @@ struct Entry {
     /// False if the neighbour has left the cluster, or was only found in the hand-back table of an earlier agent.
     is_member: bool,
     state: PeerState,
-    /// Whether this node and the neighbour have stayed in contact since the last probes, so that this node knows the neighbour's VIPs.
+    /// Whether the neighbour node has stayed in contact with this node since the last path probes, and so cannot have
+    /// taken a VIP unnoticed.
     is_in_sync: bool,
     /// The number of probe rounds since the first probe that has not come back.
     unanswered: u32,
@@ -41,7 +43,7 @@ impl Entry {
         self.neighbour.is_alive && self.neighbour.report == Report::Starting
     }
 
-    /// Whether the neighbour has stopped returning probes while no agent can repair its hand-back table.
+    /// Whether the neighbour node's nftables rules seem flushed: its agent is not running, and its kernel has stopped returning probes.
     fn is_flushed(&self) -> bool {
         !self.neighbour.is_alive && self.has_ever_returned && self.has_lost(FLUSHED_AFTER)
     }
@@ -73,7 +75,7 @@ impl Entry {
 /// The outcome of probing the neighbour nodes once, to test whether TCP segments can be forwarded to them and back.
 #[derive(Debug, Default)]
 pub(super) struct Round {
-    /// The members that have returned a probe since the previous round.
+    /// The names of the nodes that have returned a path probe since probes were last sent.
     pub(super) returned: Vec<Arc<str>>,
     pub(super) affects_table: bool,
 }
@@ -89,7 +91,8 @@ impl Neighbours {
         neighbour.interfaces.push(interface.to_owned());
     }
 
-    /// Applies the speaker's list of neighbour nodes. An unlisted neighbour stays while it returns probes, unless it has a new IP.
+    /// Replaces the list of neighbour nodes with `members`. A node missing from `members` is kept while it returns probes, unless it is
+    /// listed with a new IP.
     pub(super) fn set(&mut self, members: BTreeMap<IpAddr, Neighbour>, peers: &Peers) {
         self.0.retain(|address, entry| {
             entry.is_member = members.contains_key(address);
@@ -139,22 +142,23 @@ impl Neighbours {
             .map(|(address, entry)| (*address, &entry.neighbour))
     }
 
-    /// The neighbour nodes to which TCP segments may be handed back, by IP.
+    /// The neighbour nodes, by IP, to which this node can forward the TCP segments of connections that predate a VIP move.
     pub(super) fn usable(&self) -> BTreeMap<IpAddr, &Neighbour> {
         let all = self.0.iter().filter(|(_, entry)| entry.is_usable());
         all.map(|(address, entry)| (*address, &entry.neighbour))
             .collect()
     }
 
-    /// Whether a usable neighbour may have announced a VIP without this node noticing.
+    /// Whether the neighbour node at `address` was out of contact, and so may have announced a VIP unnoticed. False if TCP segments cannot
+    /// be forwarded to that node.
     pub(super) fn is_out_of_sync(&self, address: IpAddr) -> bool {
         self.0
             .get(&address)
             .is_some_and(|entry| entry.is_usable() && !entry.is_in_sync)
     }
 
-    /// Whether a packet filter seems to block the TCP segments forwarded to a previous VIP owner in `path`. False unless all those nodes
-    /// are Up, because clients must wait for a Suspect node.
+    /// Whether a firewall seems to drop the TCP segments forwarded to any of the previous VIP owners in `path`. False unless all those
+    /// nodes are Up, because a node that is only suspected to have failed may still resume its connections.
     pub(super) fn is_blocked(&self, path: impl Iterator<Item = IpAddr>) -> bool {
         let path = Vec::from_iter(path.filter_map(|address| self.0.get(&address)));
         path.iter().all(|entry| entry.state == PeerState::Up)
@@ -166,8 +170,8 @@ impl Neighbours {
         self.0.values().any(Entry::needs_probe)
     }
 
-    /// Records the kernel's counts of `returned` probes, and sends the next probes. `asked` has the neighbours that are
-    /// getting handed-back segments.
+    /// Records the kernel's count of `returned` path probes for each neighbour node, and sends the next probes. `asked` has the neighbours
+    /// to which TCP segments are being forwarded.
     pub(super) fn probe(
         &mut self,
         returned: &BTreeMap<IpAddr, u64>,
@@ -214,7 +218,7 @@ impl Neighbours {
         self.members(|entry| entry.is_flushed() && entry.is_usable())
     }
 
-    /// The members whose agents run, but that return no hand-back probes.
+    /// The names of the nodes whose agents run, but that return none of the probes which test forwarding to a previous VIP owner.
     pub(super) fn blocked(&self) -> impl Iterator<Item = Arc<str>> {
         self.members(|entry| entry.neighbour.is_alive && entry.has_lost(BLOCKED_AFTER))
     }

@@ -22,11 +22,12 @@ use crate::linux::nft::rule::Statement::{
 use crate::linux::nft::rule::{Chain, Data, Family, HookPoint, NEXT_HOP, Rule, SetDef, Table, ct};
 
 pub(crate) const TABLE: &str = "ferrolb_hand_back";
-/// The names of the nftables maps from a VIP to a neighbour node, in the order in which hand-back tries them.
+/// The names of the nftables maps from a VIP to a node that may have its older connections, in the order in which the nodes are tried.
 pub(crate) const ADDRESS_SLOTS: [&str; 8] = [
     "ask1", "ask2", "ask3", "ask4", "ask5", "ask6", "ask7", "ask8",
 ];
-/// The names of the nftables maps from an interface to a neighbour node, searched after `ADDRESS_SLOTS`.
+/// The names of the nftables maps from a LAN interface to a node that may have older connections to any VIP. These nodes are tried after
+/// the per-VIP nodes in `ADDRESS_SLOTS`.
 pub(crate) const LAN_SLOTS: [&str; 3] = ["lan1", "lan2", "lan3"];
 pub(crate) const ADDRESSES: &str = "addresses";
 pub(crate) const OWN: &str = "own";
@@ -34,24 +35,25 @@ pub(crate) const MEMBERS: &str = "members";
 pub(crate) const BACK: &str = "back";
 pub(crate) const RETURNED: &str = "returned";
 pub(crate) const SEARCH: &str = "search";
-/// The name of the nftables set of VIPs whose unknown TCP segments are offered to a node that returns no path probes.
+/// The name of the nftables set of VIPs with a previous owner node that returns no path probes, probably because of a firewall.
 pub(crate) const BLOCKED: &str = "blocked";
 const SEEN: &str = "seen";
 const RECENT: &str = "recent";
 const UNKNOWN: &str = "unknown";
 
-/// The elements of the set [`OWN`] expire after this many seconds, so that a hand-back table whose agent is gone stops
-/// acting on stale data.
+/// The timeout in seconds of the nftables set [`OWN`], which has this node's interfaces and MACs. Without an agent to renew the elements,
+/// forwarding to previous VIP owners stops instead of using stale data.
 pub(crate) const OWN_TIMEOUT: u32 = 900;
 /// A TCP segment that was forwarded to a VIP's previous owner counts as stuck if the client retransmits it after this many seconds.
 const RECENT_TIMEOUT: u32 = 3;
 /// A TCP segment that was forwarded to a VIP's previous owner is forgotten after this many seconds, so that keepalives, which commonly
 /// repeat after 15 s or more, do not count as stuck.
 const SEEN_TIMEOUT: u32 = 14;
-/// The TTL of a hand-back path probe. A node without the hand-back table returns no probe, because the probe is for that node's own IP.
+/// The TTL that marks a probe of the path to a previous VIP owner. The probe is addressed to that node's own IP, so only ferrolb's nftables
+/// rules send it back, and ordinary routing does not.
 pub(crate) const PROBE_TTL: u8 = 3;
-/// The TTL of an unknown TCP segment when it is offered to the first of a VIP's previous owners. Each offer lowers the TTL, and this value
-/// leaves enough to reach a pod after the last one.
+/// The TTL set on a TCP segment that conntrack does not know, when it is forwarded to the first of a VIP's previous owners. Each node tried
+/// lowers the TTL, and this value leaves enough to reach a pod after the last node.
 const FIRST_TTL: u32 = 32;
 /// The hook priority: after conntrack (-200), and before the mangle (-150) and NAT chains.
 const PRIORITY: i32 = -190;
@@ -79,7 +81,7 @@ pub(crate) fn table(family: Family, is_loose: bool) -> Table {
     }
 }
 
-/// Every table that hand-back may have created.
+/// Every nftables table that hand-back (forwarding existing connections to a VIP's previous owner) may have created.
 pub(crate) fn all_tables() -> impl Iterator<Item = Table> {
     Family::ALL
         .into_iter()
@@ -129,8 +131,8 @@ fn prerouting(h: &Headers, is_loose: bool) -> Chain {
         &[Masked(CtState, ct::NEW | ct::INVALID, 0), ACCEPT],
     )];
     if is_loose {
-        // With `nf_conntrack_tcp_loose`, a segment without SYN, FIN or RST is invalid only if this node tracks its connection, so keep it
-        // here. If it were sent back, the VIP's owner would pick the connection up, and another endpoint would reset it.
+        // With `nf_conntrack_tcp_loose`, a segment without SYN, FIN or RST is invalid only if this node tracks its connection, so accept
+        // it. If it were returned to the VIP's new owner, that node would pass it to another endpoint, which would reset the connection.
         let is_plain = Masked(TCP_FLAGS, SYN | FIN_OR_RST, 0);
         rules.push(rule(
             "known, but outside the window",
@@ -150,8 +152,8 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
     let is_for_another = InSet(&[InputInterface, DESTINATION_MAC], OWN, false);
     let to_sender = FromMap(next_hop, &[InputInterface, SOURCE_MAC], BACK);
     let (is_marked, is_odd) = (Below(h.ttl, FIRST_TTL), HasAny(h.ttl, 1));
-    // Exclude the lowest TTLs, which DSR uses as signals. A packet that DSR returned has TTL 1; sent back again, it would have TTL 0, which
-    // DSR reads as a new query for the flow.
+    // Do not return packets with the lowest TTLs to the sending node, because direct forwarding (DSR) uses those TTLs as signals. Returning
+    // a packet would turn TTL 1 ("I do not have this flow") into TTL 0 ("do you have this flow?").
     let is_not_steered = Above(h.ttl, LAST_HOP);
     let is_of_a_member = InSet(&[SOURCE_MAC], MEMBERS, true);
     let rules = vec![
@@ -174,7 +176,8 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
             "a probe of this node",
             &[h.is_probe, CountBy(h.address, RETURNED), DROP],
         ),
-        // Ignore packets that are not for a VIP. The low TTL that marks a segment from a VIP's new owner stays on it after DNAT to a pod.
+        // Ignore packets that are not for a VIP. A low TTL marks a segment that a VIP's new owner forwarded, but the TTL stays low after
+        // DNAT, so the pod's node would otherwise send the segment back.
         rule(
             "for no announced address",
             &[InSet(h.address, ADDRESSES, false), ACCEPT],
@@ -203,8 +206,8 @@ fn unknown(h: &Headers, next_hop: Selector) -> Chain {
     regular(UNKNOWN, rules)
 }
 
-/// The chain that offers an unknown TCP segment to the neighbour nodes in turn. A segment that none of them knows
-/// continues to this node's proxy.
+/// The chain that forwards a TCP segment unknown to conntrack to the VIP's previous owner nodes in turn. If none of them has the
+/// connection, the segment continues to this node's proxy.
 fn search(h: &Headers, next_hop: Selector) -> Chain {
     let by_address = ADDRESS_SLOTS.map(|map| FromMap(next_hop, h.address, map));
     let by_lan = LAN_SLOTS.map(|map| FromMap(next_hop, &[InputInterface], map));

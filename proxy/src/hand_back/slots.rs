@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use ferrolb_api::hand_back::{Neighbour, Report};
 
-/// How long a node is still offered a VIP's unknown TCP segments after it no longer seems to need them, because its report of open
-/// connections may be late.
+/// How long TCP segments are still forwarded to a VIP's previous owner that reports no connections to the VIP. The
+/// node's report may be out of date.
 pub(super) const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -20,7 +20,7 @@ struct Slot {
     expires: Option<Instant>,
 }
 
-/// The nodes to which the unknown TCP segments of one VIP or LAN are offered, the oldest first.
+/// The nodes that may have older connections to one VIP, or to any VIP on one LAN, in the order in which the nodes were added.
 #[derive(Debug, Default)]
 pub(super) struct Slots(Vec<Slot>);
 
@@ -34,7 +34,7 @@ impl Slots {
         });
     }
 
-    /// Each node to which unknown TCP segments are offered, as the name of its nftables map and the node's IP.
+    /// Each node to which TCP segments unknown to conntrack are forwarded, as the name of its nftables map and the node's IP.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'static str, IpAddr)> {
         self.0.iter().map(|slot| (slot.map, slot.neighbour))
     }
@@ -43,7 +43,8 @@ impl Slots {
         self.0.iter().any(|slot| slot.expires.is_some())
     }
 
-    /// Assigns one of the nftables `maps` to each `wanted` neighbour node. If all maps are taken, only the VIP's `owner` evicts a node.
+    /// Assigns one of the nftables next-hop `maps` to each `wanted` neighbour node. If all maps are taken, a node gets none, unless it is
+    /// the VIP's `owner`, which replaces another node.
     pub(super) fn renew(
         &mut self,
         maps: &[&'static str],

@@ -37,7 +37,7 @@ pub(super) struct HandBackTable<S> {
     table: Reconciler<Nft<S>>,
     desired: Desired,
     neighbours: Neighbours,
-    /// The LAN interfaces by index. A `netdev` table must be hooked again to a recreated interface.
+    /// The LAN interface names by ifindex. A new ifindex reveals a recreated interface, to which a `netdev` table must be attached again.
     devices: BTreeMap<u32, String>,
     was_needed: bool,
     error: Option<KernelError>,
@@ -164,7 +164,8 @@ impl<S: Socket> HandBackTable<S> {
         self.is_active() && self.table.is_trusted()
     }
 
-    /// Checks the hand-back table, and begins a round of probes. `own` has this node's VIPs. Returns the members that returned a probe.
+    /// Checks the nftables table that forwards connections to previous VIP owners, and probes the paths to those nodes. `own` has this
+    /// node's VIPs. Returns the names of the nodes that returned a probe.
     pub(super) async fn tick(
         &mut self,
         socket: &ProbeSocket,

@@ -28,19 +28,20 @@ type Tables = [HandBackTable<NetlinkSocket>; 2];
 /// The channels between the hand-back task, which keeps connections alive across VIP moves, and the rest of the agent.
 #[derive(Debug)]
 pub struct HandBackWiring {
-    /// The channels to and from the speaker, for VIP owners, neighbours and reports.
+    /// The channels to the speaker, which supplies VIP owners and neighbour nodes, and receives the former VIPs with connections here.
     pub speaker: TaskEnds,
     /// Supplies the other nodes' liveness, and takes the results of path probes.
     pub peer_feed: PeerFeed,
     /// Whether MetalLB's speaker runs on this node too, and may attract any VIP.
     pub has_other_speaker: Option<watch::Receiver<bool>>,
-    /// Publishes the hand-back status.
+    /// Publishes the status of hand-back (forwarding existing connections to a VIP's previous owner).
     pub status: watch::Sender<Status>,
-    /// Requests for a fresh hand-back status.
+    /// Requests to refresh the status by recounting the connections to this node's former VIPs.
     pub asked: Inspections,
 }
 
-/// Runs hand-back until the speaker ends, and leaves the nftables tables to the next agent.
+/// Runs hand-back (forwarding existing connections to a VIP's previous owner) until the speaker ends. The nftables
+/// tables stay in place for the next agent.
 pub async fn run_hand_back(me: &str, timer_scale: f64, mut wiring: HandBackWiring) {
     let round = ROUND_INTERVAL.mul_f64(timer_scale.max(1.0));
     wiring
@@ -73,7 +74,8 @@ async fn serve(me: &str, round: Duration, wiring: &mut HandBackWiring) -> Result
     let (mut count, mut count_error) = (None, None);
     loop {
         let next_count = kept.next_count().filter(|_| count.is_none());
-        // The speaker publishes no cluster view while this node is starting or cut off. The VIPs' hand-back targets then stay unchanged.
+        // The speaker publishes no VIP owners while this node is starting or cut off. Meanwhile, each VIP's older connections are still
+        // forwarded to the nodes that were last known to have them.
         tokio::select! {
             changed = speaker.view.changed() => {
                 if changed.is_err() {
@@ -162,7 +164,7 @@ fn set_view(tables: &mut Tables, view: Option<&View>, feed: &PeerFeed) {
     }
 }
 
-/// Sends a probe round's results to the peer liveness table. A member is blocked if probes fail on any LAN or IP family.
+/// Reports path probe results to the node liveness tracker. The path to a node is blocked if probes fail on any LAN or IP family.
 fn report_probes(tables: &Tables, returned: &BTreeSet<Arc<str>>, feed: &PeerFeed) {
     let blocked = BTreeSet::from_iter(tables.iter().flat_map(|table| table.neighbours().blocked()));
     for member in returned.difference(&blocked) {
@@ -203,8 +205,8 @@ fn alive_neighbours(view: Option<&View>) -> usize {
     })
 }
 
-/// Records a count of the connections to this node's former VIPs. If counting failed, returns a status note; the node keeps its previous
-/// report and retries later.
+/// Records a count of the connections to this node's former VIPs. If counting failed, returns a warning for the status; the previous count
+/// stays in effect until a retry.
 fn end_count(
     kept: &mut Kept,
     ended: Result<flows::Counts, tokio::task::JoinError>,

@@ -131,7 +131,7 @@ impl Leftovers {
 #[derive(Debug)]
 pub struct KubeProxy {
     channel: Channel<NetlinkSocket>,
-    /// All chains seen by the last scan, and that scan's cached result.
+    /// All nftables chains at the last scan, and the kube-proxy leftovers found then, which are reused while the chains are unchanged.
     before: Option<(Vec<chains::Chain>, Leftovers)>,
 }
 

@@ -5,9 +5,9 @@
 pub struct CorrectedSetting {
     /// The setting's name, such as `sysctl net/ipv4/vs/conntrack`.
     pub what: String,
-    /// The value that was found.
+    /// The wrong value that the kernel setting had drifted to.
     pub was: String,
-    /// The value that was set.
+    /// The value that ferrolb restored the kernel setting to.
     pub is: String,
 }
 

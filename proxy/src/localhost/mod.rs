@@ -18,7 +18,8 @@ mod relay;
 
 use relay::{Limits, Listener};
 
-/// The frontend through which this node reaches a port's endpoints. `None` if there are no endpoints, or the NodePort is refused.
+/// The ClusterIP or NodePort address to which localhost connections for `port` are relayed. `None` if there are no endpoints, or this node
+/// refuses the NodePort.
 fn target(port: &PortPlan, family: Family) -> Option<SocketAddr> {
     let mut node_ports = port
         .fronts
@@ -33,14 +34,14 @@ fn target(port: &PortPlan, family: Family) -> Option<SocketAddr> {
             && matches!(front.reach, Reach::ClusterIp | Reach::NodePort)
             && served.clients != Clients::Rejected
     });
-    // `internalTrafficPolicy: Local` does not apply to NodePorts, so such a ClusterIP is the last choice.
+    // Relay to a ClusterIP with `internalTrafficPolicy: Local` only as a last resort, because that policy should not restrict a NodePort.
     let (front, _) = usable.min_by_key(|(front, served)| {
         front.policy == TrafficPolicy::Local && !served.inside_reaches_all
     })?;
     Some((front.addr, front.port).into())
 }
 
-/// A Service's listen addresses, each with the frontend to relay to.
+/// Maps each of a Service's NodePorts on localhost to the ClusterIP or NodePort address to which its connections are relayed.
 fn desired(state: &State, key: &ObjectKey, plan: &ServicePlan) -> BTreeMap<SocketAddr, SocketAddr> {
     let mut all = BTreeMap::new();
     let Some(service) = state
@@ -69,14 +70,14 @@ fn desired(state: &State, key: &ObjectKey, plan: &ServicePlan) -> BTreeMap<Socke
 #[derive(Debug, Default)]
 pub(crate) struct LocalhostPorts {
     open: BTreeMap<ObjectKey, BTreeMap<SocketAddr, Listener>>,
-    /// The listeners that are not open yet, each with the frontend to relay to.
+    /// Each Service's localhost NodePort listeners that are not open yet, as listen address and the Service address to relay to.
     pending: BTreeMap<ObjectKey, BTreeMap<SocketAddr, SocketAddr>>,
     problem: Option<Problem>,
     limits: Limits,
 }
 
 impl LocalhostPorts {
-    /// Closes the listeners that new plans do not need, and queues the missing ones. Open connections survive.
+    /// Closes the localhost NodePort listeners that the changed `services` no longer need, and queues new ones. Open connections survive.
     pub(crate) fn plan(&mut self, services: &Planned, state: &State) {
         for (key, plan) in services {
             let mut missing = plan

@@ -37,7 +37,8 @@ pub(crate) fn sets(w: &FamilySelectors) -> [SetDef; 2] {
 
 /// The chains that count new connections before and after the firewall. `exempt` skips the packets that the datapath itself drops.
 pub(crate) fn chains(w: &FamilySelectors, exempt: Vec<Rule>) -> [Chain; 2] {
-    // Conntrack picks up another node's connection mid-stream as new, and many filters drop such a segment on purpose.
+    // Do not count TCP segments without SYN. Conntrack treats another node's connection as new when it arrives mid-stream, and many
+    // firewalls drop such segments on purpose.
     let no_syn = [L4Proto(Protocol::Tcp), Masked(TCP_FLAGS, SYN, 0), RETURN];
     let chain = |name, exempt: Vec<Rule>, key, set| {
         let count = |p| rule("a new connection", &[L4Proto(p), CountBy(key, set), RETURN]);
@@ -63,8 +64,8 @@ pub(crate) async fn read(
         [Key::Addr(addr), Key::Proto(protocol), Key::Port(port)] => Some((addr, port, protocol)),
         _ => None,
     };
-    // Read the counters before the firewall first and those after it second, so that a connection that begins in
-    // between does not look lost.
+    // Read the pre-firewall counters first and the post-firewall counters second, so that a connection that begins
+    // between the two reads does not look lost.
     for family in Family::ALL {
         for (key, reached) in nft.learned(set::attempts(family)).await? {
             if let Some(key) = server(key) {

@@ -26,7 +26,7 @@ pub(crate) struct Evidence<'a> {
     held: &'a Observed,
     /// The firewall chains with the policy DROP.
     chains: &'a [StrictChain],
-    /// A node-wide problem that could cause any connection loss, but may be harmless.
+    /// A problem on this node that may be harmless, but is a possible cause of any Service's lost connections.
     hazard: Option<Problem>,
     /// The cached Service and endpoint CIDRs, for IPv4 and IPv6. Computing them visits every endpoint.
     destinations: [OnceCell<Destinations>; 2],

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::datapath::kernel::Attempts;
 use crate::plan::FrontKey;
 
-/// The last reading of each virtual server's connection counters, with the surplus of the count after the firewall over the count before
-/// it. Connections that begin between the dumps of the two nftables counter sets cause a surplus.
+/// The last reading of each virtual server's pre-firewall and post-firewall connection counters. The `u64` counts connections seen only
+/// post-firewall, because they began between the two reads; the next reading credits them as passed.
 #[derive(Debug, Default)]
 pub(crate) struct Counters(Option<BTreeMap<FrontKey, (Attempts, u64)>>);
 

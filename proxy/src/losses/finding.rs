@@ -87,7 +87,8 @@ pub(super) fn findings(
                 None => return false,
             },
             None if used.is_empty() => return false,
-            // Some connections have left this node, but conntrack has not reported their endpoints, so none can be blamed.
+            // Name no endpoint as affected: this node dropped only some connections, and conntrack has not yet shown which endpoints the
+            // other connections reached.
             None if streak.reached.is_empty() && streak.lost < streak.attempts => {
                 (None, Vec::new())
             }

@@ -24,7 +24,7 @@ pub(crate) enum Packets {
 }
 
 impl Packets {
-    /// Whether `lost` consecutive losses point to a firewall. Clients retransmit, so two requests count as one connection.
+    /// Whether `lost` consecutive losses point to a firewall. Clients retransmit a dropped request, so lost requests count half.
     pub(crate) fn are_blocked(self, lost: u64) -> bool {
         is_total_loss(
             if self == Self::Replies {
@@ -88,7 +88,7 @@ impl Firewall<'_> {
         (!all.is_empty()).then(|| all.join(". "))
     }
 
-    /// The problem to report when all `packets` are lost. `None` if no firewall chain is to blame.
+    /// The problem text to report when all traffic of the class `packets` is lost. `None` if no firewall chain is to blame.
     pub(crate) fn problem(
         &self,
         packets: Packets,

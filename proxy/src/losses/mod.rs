@@ -39,11 +39,11 @@ pub(crate) use replies::Replies;
 const MIN_LOST: u64 = 5;
 /// A connection loss is shown for this long after the last lost connection.
 const MAX_SHOWN_AGE: Duration = Duration::from_secs(5 * 60);
-/// A lost-connection alarm lasts this long after the last attempt, or twice the usual gap between losses. Without
-/// clients, no success would clear it.
+/// The minimum time for which a lost-connection alarm outlasts the last connection attempt. The alarm must expire, because without clients
+/// no successful connection would clear it.
 const MIN_ALARM_AGE: Duration = Duration::from_secs(40);
-/// A failing endpoint counts as unused once each other endpoint has served this many clients. Its lost-connection alarm is then no longer
-/// extended to wait for infrequent clients.
+/// A failing endpoint counts as out of rotation if it got no connection while the Service's other endpoints averaged this many each. Its
+/// lost-connection alarm then expires sooner.
 const MIN_BYPASSED: u64 = 20;
 /// How long a connection loss is remembered, so that a job that is denied every hour does not raise a new alarm each time.
 const MAX_REMEMBERED_AGE: Duration = Duration::from_secs(25 * 3600);
@@ -52,7 +52,8 @@ const MAX_REMEMBERED_AGE: Duration = Duration::from_secs(25 * 3600);
 const MAX_ALARM_TIME: Duration = Duration::from_secs(3600);
 /// The minimum time without replies before a UDP endpoint counts as no longer answering.
 const MIN_SILENCE: Duration = Duration::from_secs(30);
-/// Handshakes that stall within this time count as one burst, such as a port scan causes.
+/// On a Service that has completed handshakes before, half-open handshakes raise an alarm only after this long. A
+/// shorter burst may be a port scan.
 const BURST_TIME: Duration = Duration::from_secs(1);
 
 /// Whether enough connections were lost, without a single success, to consider their path broken.
@@ -101,7 +102,7 @@ pub struct Loss {
 /// A virtual server, a path segment and its endpoint. The endpoint is `None` for drops on this node, which conntrack never records.
 type Path = (FrontKey, Leg, Option<SocketAddr>);
 
-/// Whether any client could cause losses on this path at a healthy endpoint, with ignored datagrams or half-open handshakes.
+/// Whether a client alone could make connections on this path look lost, with datagrams that need no reply or with half-open handshakes.
 fn may_be_noise((server, leg, _): Path) -> bool {
     leg == Leg::Back || leg == Leg::Beyond && server.2 == Protocol::Udp
 }
@@ -114,15 +115,14 @@ struct Streak {
     /// The number of connection attempts since the last counter reading with significant losses.
     attempts_since_loss: u64,
     last: Instant,
-    /// When a connection may last have been attempted over the failing path to the endpoint.
+    /// The time of the last connection attempt that went, or may have gone, over the failing path.
     last_attempt: Instant,
-    /// The average number of connections that each other endpoint has served since this endpoint last got one.
+    /// How many connections the Service's other endpoints have completed on average since the failing endpoint last got a connection.
     bypassed: u64,
-    /// The interval between counter readings that found lost connections. A long interval decays slowly, because
-    /// clients may come in bursts.
+    /// The typical time between two observations of lost connections. Rises at once but falls slowly, because clients may come in bursts.
     pause: Duration,
-    /// How long connections have been lost. Where clients alone can cause losses (ignored datagrams, port scans), each
-    /// success resets this duration.
+    /// For how long this path has been losing connections. If clients alone could cause the losses (ignored datagrams, port scans), each
+    /// successful connection resets the duration.
     lasted: Duration,
     /// For drops on this node ([`Leg::Node`]): the endpoints to which other connections were still forwarded since the drops began.
     reached: BTreeSet<SocketAddr>,
@@ -143,7 +143,8 @@ impl Leg {
 #[derive(Debug, Clone, Copy)]
 struct Answers {
     last: Instant,
-    /// The tolerated time without replies. Replies on long-lived flows show only in conntrack dumps, so this adapts to the observed gaps.
+    /// How long a virtual server may send no replies before that counts as a failure. Adapts to the observed gaps between replies, because
+    /// only conntrack dumps show replies on long-lived flows.
     silence_limit: Duration,
 }
 
@@ -218,7 +219,8 @@ impl Losses {
         }
     }
 
-    /// For each failing endpoint that got no connection in `sample`, adds the other endpoints' average completed connections to `bypassed`.
+    /// Tracks failing endpoints that are out of rotation: for each with no connection in `sample`, adds the other endpoints' average number
+    /// of completed connections to its `bypassed` count.
     fn note_bypassed(&mut self, server: FrontKey, sample: &Sample) {
         let completed: u64 = sample.values().map(|one| one.completed).sum();
         let Some(for_each_endpoint) = completed.checked_div(sample.len() as u64) else {
@@ -278,7 +280,7 @@ impl Losses {
             streak.attempts_since_loss = 0;
             streak.last = now;
         } else {
-            // After a total loss, one success proves recovery. After a partial loss, a success may be luck.
+            // If the path was losing every connection, one success proves recovery. If it was losing only some, a success may be luck.
             let before = streak.attempts - streak.attempts_since_loss;
             streak.attempts_since_loss += attempts;
             let usual_losses = streak.attempts_since_loss * streak.lost / before.max(1);

@@ -36,14 +36,14 @@ pub(crate) struct LossModel {
     paths: Losses,
     /// The consecutive lost connections of external clients in each traffic class. A success with any Service resets the count.
     lost_in_a_row: BTreeMap<Class, u64>,
-    /// The DROP chains that requests pass, and whether the latest clients have passed those chains.
+    /// Per IP family: the default-drop firewall chains on the path of client requests, and whether any of the latest requests got through.
     request_chains: BTreeMap<Family, (Vec<StrictChain>, bool)>,
     losses: Arc<BTreeMap<ObjectKey, Loss>>,
     /// The status problems for the Services whose connection losses are severe enough for an alarm.
     alarms: Vec<Problem>,
     /// The traffic that a firewall seems to drop, with the text of its problem.
     blocked: BTreeMap<Class, String>,
-    /// The firewalls that may drop clients, although too few have connected to be sure.
+    /// Warnings, by IP family, about firewall chains that may drop client requests. Too few clients have connected to be sure.
     suspected: Vec<(Family, String)>,
 }
 
@@ -81,7 +81,8 @@ impl LossModel {
         self.set_losses(found.into_iter().filter_map(loss).collect());
     }
 
-    /// The firewall traffic class of a virtual server's packets on one path segment. `None` for a segment outside this node.
+    /// Classifies the packets of `server` on the path segment `leg` as a firewall sees them: requests, NodePort requests or replies. `None`
+    /// for a segment outside this node.
     fn class(&self, server: &FrontKey, leg: Leg, planner: &Planner) -> Option<Class> {
         let packets = match (leg, planner.holder(server)?.1) {
             // With nftables, a firewall sees only the DNATed destination, not the NodePort.
@@ -101,7 +102,8 @@ impl LossModel {
         }
     }
 
-    /// Counts consecutive losses per traffic class. ClusterIPs are excluded, because firewalls usually accept pods and the node itself.
+    /// Counts consecutive lost requests and replies per IP family, to detect a firewall. ClusterIPs are excluded, because firewalls usually
+    /// accept pods and the node itself.
     fn count_clients(
         &mut self,
         attempts: &BTreeMap<FrontKey, Attempts>,
@@ -132,7 +134,7 @@ impl LossModel {
         }
     }
 
-    /// Finds the default-drop chains that no client is known to have passed. They are only suspects, because no client may have tried.
+    /// Finds the default-drop firewall chains that no client is known to have passed. They are only suspects: perhaps no client has tried.
     fn suspect_firewalls(&mut self, evidence: &Evidence<'_>) {
         self.suspected.clear();
         for family in Family::ALL {
@@ -149,7 +151,8 @@ impl LossModel {
         }
     }
 
-    /// Blames a firewall for each traffic class that is lost completely, and that has a lost-connection alarm without a known cause.
+    /// Reports a firewall problem for each traffic class (requests, NodePort requests or replies) that is lost completely, if a
+    /// lost-connection alarm for that class has no other known cause.
     fn blame_firewalls<'a>(
         &mut self,
         findings: impl Iterator<Item = &'a Finding>,

@@ -19,9 +19,9 @@ pub(super) type Sample = BTreeMap<SocketAddr, Outcomes>;
 #[derive(Debug)]
 pub(super) struct Pending {
     since: Instant,
-    /// The number of connections that have begun since outcomes were last evaluated.
+    /// The number of connections begun since the virtual server was last checked for lost connections.
     begun: u64,
-    /// The number of connections that began before outcomes were last evaluated, and whose outcome was still unknown then.
+    /// The number of connections that were not yet known to be lost or completed when the virtual server was last checked for losses.
     earlier: u64,
     /// How many connections with an unknown outcome began before the virtual server last recovered. Losing them counts as no new failure.
     before_recovery: u64,
@@ -35,7 +35,7 @@ fn total(sample: &Sample) -> u64 {
         .sum()
 }
 
-/// Whether `sample` has outcomes for so many of the `begun` connections that the rest could not reach the failure threshold.
+/// Whether `sample` has the outcomes of enough of the `begun` connections: even if all the rest were lost, they alone would raise no alarm.
 fn covers(sample: &Sample, begun: u64) -> bool {
     !is_failing(begun.saturating_sub(total(sample)), begun)
 }
@@ -61,8 +61,8 @@ impl Pending {
         self.before_recovery = self.earlier;
     }
 
-    /// Adds one counter reading, and returns the connection outcomes that are ready for evaluation. With `has_pickups`, the refusals may
-    /// include another node's connections, which conntrack picked up mid-stream and an endpoint then reset.
+    /// Buffers the number of newly `begun` connections and the `new` outcomes (lost or completed). Returns the buffered outcomes once they
+    /// are representative. `has_pickups`: outcomes may include other nodes' connections that conntrack picked up mid-stream.
     pub(super) fn add(&mut self, begun: u64, new: &Sample, has_pickups: bool) -> Sample {
         self.begun += begun;
         for (endpoint, one) in new {

@@ -13,14 +13,14 @@ use crate::datapath::direct::kernel::records::Connection;
 use crate::linux::conntrack::{Entry, Phase};
 use crate::plan::FrontKey;
 
-/// The maximum number of clients per connection outcome whose return routes are looked up.
+/// To diagnose lost DSR replies, the return routes of at most this many clients are looked up per outcome (such as half-open or completed).
 const MAX_SAMPLED_CLIENTS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Completed,
     HalfOpen,
-    /// Direct forwarding has recorded the connection, but conntrack has no entry for it.
+    /// The connection is in direct forwarding's (DSR's) own flow table, but has no conntrack entry.
     Untracked,
 }
 
@@ -82,7 +82,8 @@ impl Replies {
             self.sample(connection, Fate::Untracked);
         }
         self.samples.keys().find(|fate| **fate != Fate::Completed)?;
-        // Lost and completed connections, by family and interface of the replies. `Fate` sorts the completed ones first.
+        // Counts (lost, completed) connections by the IP family and outgoing interface of their replies. The loop visits completed
+        // connections first, so their count is final before any loss is judged.
         let mut counts = BTreeMap::<_, (u64, u64)>::new();
         for (fate, clients) in &self.samples {
             for (&client, &(front, count)) in clients {

@@ -24,7 +24,7 @@ pub(super) enum Admission {
     Bind,
     /// The external IP is this node's own address. It stays on its interface and is served on free ports.
     Own,
-    /// Another node owns and serves the external IP, or the IP was yielded to a LAN host.
+    /// This node does not serve the external IP, because another node owns it, or a LAN host has begun to answer ARP or NDP for it.
     Elsewhere,
     /// No node serves the external IP.
     Refused(Cause),

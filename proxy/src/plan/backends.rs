@@ -13,7 +13,8 @@ use crate::state::State;
 /// The limit on endpoints times frontends that a node programs for one Service. More would exhaust kernel and node memory.
 pub(super) const MAX_REAL_SERVERS_PER_SERVICE: usize = 20_000;
 
-/// Plans the endpoints in `selection`, ordered by IP and port. `returning` has the endpoints for clients with a session affinity.
+/// Computes the weight and state of each endpoint in `selection`, ordered by IP and port. `returning` has the endpoints that clients with
+/// an existing session affinity may still use.
 pub(super) fn backends(
     state: &State,
     selection: &Selection<'_>,

@@ -107,7 +107,8 @@ fn warning(field: &str, text: String) -> Problem {
     Problem::new(Subject::Kind { kind }, Cause::Invalid { text }).field(field)
 }
 
-/// Finds a pod IP inside `ranges` (`true`), or else any pod IP (`false`). Skips node IPs. `only` limits the search to one node.
+/// Returns `(true, ip)` for a pod IP inside `ranges`, or else `(false, ip)` for any pod IP. Skips host-network pods.
+/// `only` limits the search to one node.
 fn first(
     state: &State,
     family: Family,

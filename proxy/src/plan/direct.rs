@@ -19,17 +19,19 @@ use crate::state::State;
 pub struct Direct {
     /// Every node with an endpoint, and its share of the new connections, which may be 0. Endpoints without a node have the empty name.
     pub nodes: BTreeMap<SmolStr, u32>,
-    /// A hash of each node's active endpoints, for the nodes that get new connections.
+    /// For each node that gets new DSR connections: a hash of the addresses of its endpoints that take those connections.
     pub endpoints: BTreeMap<SmolStr, u64>,
     /// Whether the Service has `externalTrafficPolicy: Local`.
     pub is_local: bool,
-    /// Set if the source IP alone selects the node: the seconds for which a client stays on its old node after the selection changes.
+    /// How many seconds a DSR client stays with its node after its source IP starts hashing to another node. `None` if
+    /// the hash covers the source port too.
     pub affinity: Option<u32>,
     /// The longest non-default termination grace period among the endpoints' pods, in seconds.
     pub grace: Option<NonZeroU16>,
 }
 
-/// Whether a frontend uses direct forwarding. Every node must serve its IP. SCTP is excluded because associations may be multihomed.
+/// Whether a frontend (IP, port and protocol) uses direct forwarding (DSR). Node IPs are excluded, because DSR needs an IP that every node
+/// serves. SCTP is excluded because associations may be multihomed.
 pub(super) fn applies(state: &State, service: &Service, request: &FrontRequest) -> bool {
     let (addr, _, protocol) = request.key;
     matches!(request.reach, Reach::LoadBalancer | Reach::External)
@@ -65,7 +67,8 @@ impl Direct {
         }
     }
 
-    /// Switches a frontend to the `Local` policy if this node is a DSR target. Other nodes keep the Service's policy for stray packets.
+    /// Gives a frontend the `Local` traffic policy if direct forwarding (DSR) sends its clients to this node. Other nodes keep the
+    /// Service's policy, for packets that reach them anyway.
     pub(super) fn adapt(&self, front: &mut Front, service: &Service, state: &State) {
         let Standing::Served(served) = &mut front.standing else {
             return;
@@ -73,8 +76,8 @@ impl Direct {
         if !state.can_steer() {
             return;
         }
-        // Let pods reach all endpoints on every node, DSR target or not, so that their connections survive when their
-        // node stops being a target.
+        // Always let this node's pods reach all endpoints, so that their connections survive when direct forwarding (DSR) stops sending
+        // clients to this node and the frontend's traffic policy changes.
         served.inside_reaches_all = true;
         if !state.is_unsteered(&service.key)
             && self

@@ -78,7 +78,7 @@ impl Plans {
         planned.collect()
     }
 
-    /// Like `update`, but also recomputes the pod and Service CIDRs if the global state has changed.
+    /// Recomputes the frontends and endpoints of the `dirty` Services, and also the pod and Service CIDRs if `dirty.globals` is set.
     pub fn take_in(&mut self, state: &State, config: &Config, dirty: &Dirty) -> Update {
         let all_ranges = || Family::ALL.map(|family| ranges(state, config, family));
         Update {

@@ -37,7 +37,8 @@ pub use refusal::Cause;
 /// A frontend: the IP, port and protocol that clients connect to.
 pub type FrontKey = (IpAddr, u16, Protocol);
 
-/// DNS flows carry no session, so they are moved off an endpoint that is terminating, or whose node is Suspect.
+/// The port and protocol of DNS. DNS flows carry no session, so they are moved off an endpoint that is terminating, or whose node is
+/// suspected to have failed.
 pub(crate) const DNS: (u16, Protocol) = (53, Protocol::Udp);
 
 /// The address type of a frontend. If several Services claim the same frontend, the type listed first wins.
@@ -165,7 +166,8 @@ pub struct Backend {
     pub ready: bool,
     /// Whether the endpoint's pod is being deleted.
     pub terminating: bool,
-    /// The endpoint is not ready on a Down node, or terminates on a NotReady Node. Its connections end as if it had left the Service.
+    /// Whether the endpoint is presumed dead: not ready on a failed node, or terminating on a NotReady Node. Its connections end as if it
+    /// had left the Service.
     pub lost: bool,
     /// The endpoint's node is Suspect or Down, so other endpoints take its share of the traffic.
     pub left_out: bool,
@@ -238,8 +240,7 @@ pub struct Role {
 }
 
 impl Role {
-    /// Whether the endpoint's node is Suspect, and the endpoint gets new connections only from clients that have a
-    /// session affinity to the endpoint.
+    /// Whether the endpoint gets new connections only from clients with a session affinity to it, because its node may have failed.
     pub(crate) fn is_affinity_only(self) -> bool {
         self.weight == Some(0) && self.reason == Reason::EndpointUsed
     }

@@ -13,15 +13,15 @@ use crate::surroundings::{Bridge, Link};
 /// The CIDRs and interfaces that classify the traffic of one IP family. No list has overlapping CIDRs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FamilyRanges {
-    /// The Service CIDRs. Connections to unallocated IPs in these ranges are rejected.
+    /// The Service CIDRs, and the prefixes that this node announces by BGP. Connections to unallocated IPs in these ranges are rejected.
     pub services: Vec<IpNet>,
     /// The source CIDRs that are treated as local pods and reach all endpoints: this node's pod CIDRs, or the whole cluster's.
     pub pods: Vec<IpNet>,
-    /// The CIDRs within `pods` that may contain this node's pods.
+    /// The CIDRs that may contain this node's pods: the Node's `podCIDRs` if the CNI plugin uses them, and otherwise the same as `pods`.
     pub node: Vec<IpNet>,
     /// The source CIDRs that count as pods anywhere in the cluster.
     pub cluster: Vec<IpNet>,
-    /// Interfaces through which the traffic of this node's pods arrives, if it is recognised by its interface.
+    /// The interfaces through which traffic from this node's pods arrives. `None` unless `detectLocalMode` recognises pods by interface.
     pub interfaces: Option<Interfaces>,
     /// Interfaces through which the traffic of other nodes and their pods arrives.
     pub far: Vec<InterfaceName>,

@@ -30,7 +30,7 @@ pub(super) fn plan<'h>(
     let node = state.own_name();
     let zone = state.own_node().and_then(|n| n.zone.as_deref());
     let slices = state.endpoints().of(&service.key);
-    // A direct forwarding target needs the endpoints that `externalTrafficPolicy: Local` would select.
+    // With direct forwarding (DSR), a node serves clients from its own endpoints, so select them as for `externalTrafficPolicy: Local`.
     let is_direct = requests
         .iter()
         .flatten()
@@ -45,7 +45,8 @@ pub(super) fn plan<'h>(
     let choose = |family| {
         let mut choices = Choices::new(slices.clone(), chooser, family, node, zone);
         let mut with_suspects = None;
-        // Exclude Down endpoints first, so that Suspect endpoints are preferred if no endpoint is Up.
+        // Exclude endpoints on failed (Down) nodes before those on possibly failed (Suspect) nodes, so that the latter remain if no
+        // endpoint is on a healthy node.
         for failure in [PeerState::Down, PeerState::Suspect] {
             if !endpoints().any(|e| state.liveness(e) == failure) {
                 continue;
@@ -98,7 +99,8 @@ pub(super) fn plan<'h>(
 struct FamilyPlan<'a> {
     family: Family,
     choices: Choices<'a>,
-    /// The endpoint selections for clients with an existing session affinity. Set only if an endpoint is Suspect.
+    /// The endpoint selections that include possibly failed (Suspect) nodes, for clients with an existing session affinity. `None` without
+    /// session affinity or an endpoint on such a node.
     with_suspects: Option<Choices<'a>>,
     sources: Option<Arc<[IpNet]>>,
 }

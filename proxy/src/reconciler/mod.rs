@@ -28,7 +28,7 @@ mod tests;
 
 use target::{Comparison, Cursor, Target};
 
-/// How many audits pass before the status stops reporting flushed kernel state: the audit that repairs the state, and the next.
+/// The status reports a flush of kernel state for this many periodic audits: the audit that repairs the state, and the next one.
 const AUDITS_TO_REPORT_DAMAGE: u8 = 2;
 
 /// When the cached kernel state must be read again from the kernel.
@@ -37,7 +37,7 @@ pub(crate) enum Resync {
     NotNeeded,
     /// The cached kernel state may be stale, but a datapath can still compute changes from it.
     AtNextAudit,
-    /// No change can be computed from the cached kernel state.
+    /// The cached kernel state is unusable, and must be reread before the next change is computed.
     BeforeNextChange,
 }
 
@@ -46,7 +46,7 @@ pub(crate) enum Resync {
 pub(crate) enum Reading {
     /// The kernel's state was reread because the agent started, or after a fault that is already logged.
     Expected,
-    /// An audit found a change by another program.
+    /// The kernel's state was reread because a periodic audit found a change by another program.
     ForeignChange,
 }
 
@@ -255,7 +255,7 @@ impl<K: Kernel> Reconciler<K> {
 /// Methods for a feature with a single nftables table, such as DSR. The table exists only while needed, so the caller
 /// decides when to restore it.
 impl<S: Socket, R: From<Observed> + AsMut<Observed>> Reconciler<Nft<S>, R> {
-    /// Applies operations that the cached state already contains, in one nftables transaction.
+    /// Applies `ops` to the kernel in one nftables transaction. The caller must already have applied them to the cached kernel state.
     pub(crate) async fn commit(&mut self, ops: &[Op]) -> Result<(), KernelError> {
         let result = self.kernel.apply_all(ops).await;
         result.inspect_err(|_| self.request(Resync::BeforeNextChange))
@@ -267,7 +267,7 @@ impl<S: Socket, R: From<Observed> + AsMut<Observed>> Reconciler<Nft<S>, R> {
         self.checked(result.map(|is_intact| (!is_intact).then_some(Damage::Ground)))
     }
 
-    /// Compares the whole nftables table with the cached state, if trusted, and schedules a resync if they differ.
+    /// Compares the whole nftables table with its cached copy, and schedules a resync if they differ. Skipped if the cache is known stale.
     pub(crate) async fn verify(&mut self) {
         if self.is_trusted() && self.compare().await == Comparison::Differs {
             self.distrust();

@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use ferrolb_api::internal::PeerState;
 use ferrolb_api::view::Endpoint;
 
-/// At least this many removed endpoints are remembered. Connections to an older one end after its grace period.
+/// At least this many removed endpoints are remembered, so that their connections can be ended if their node fails. Connections to a
+/// forgotten endpoint end only after its termination grace period.
 const MIN_REMOVED_ENDPOINTS: usize = 1024;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FailedEndpoints {
     states: BTreeMap<IpAddr, PeerState>,
-    /// The removed endpoints in two generations, the older one first.
+    /// The recently removed endpoints by IP, in two generations so that old entries can be dropped in bulk. The older one is first.
     removed: [BTreeMap<IpAddr, Endpoint>; 2],
 }
 

@@ -32,19 +32,19 @@ pub(super) fn has_unusual_port(service: &Service) -> bool {
     service.has_node_ports() && ports.any(|port| !NODE_PORTS.contains(&port))
 }
 
-/// The last reading of the node's sockets and interfaces, and the findings about each externalIP.
+/// The last reading of the node's sockets and interfaces, and what the neighbour table showed about each externalIP.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outside {
     /// The host's listening sockets. `None` before the first reading.
     listeners: Option<Listeners>,
     links: BTreeMap<InterfaceName, Link>,
     bridges: BTreeMap<InterfaceName, Bridge>,
-    /// The externalIPs that were looked up in the neighbour table, each with the MAC address found if this node already served the IP. Such
-    /// a MAC address may be very old.
+    /// The externalIPs that were looked up in the neighbour table. If this node already served an IP at the first lookup, the value is the
+    /// MAC found then, which may be stale and so does not prove that a host has the IP.
     checked: BTreeMap<IpAddr, Option<LinkAddress>>,
-    /// IPs that belong to another member according to the neighbour table, although no object lists them.
+    /// The externalIPs that resolve to another ferrolb node's MAC in the neighbour table, although no Node object lists them.
     member_ips: BTreeSet<IpAddr>,
-    /// The externalIPs that members announce, as last reported by the speaker.
+    /// The externalIPs that any ferrolb node announces by ARP or NDP, as last reported by the speaker.
     announced: BTreeSet<IpAddr>,
     /// The externalIPs that a cluster member has announced at any time since a Service first listed them.
     once_announced: BTreeSet<IpAddr>,
@@ -60,7 +60,7 @@ impl Outside {
         }
     }
 
-    /// Sets the externalIPs that members announce. Takes effect at the next reading of the neighbour table.
+    /// Sets the externalIPs that any ferrolb node announces. Takes effect at the next reading of the neighbour table.
     pub(super) fn set_announced(&mut self, announced: BTreeSet<IpAddr>) {
         self.announced = announced;
     }
@@ -124,7 +124,8 @@ impl Outside {
         self.member_ips.contains(&addr)
     }
 
-    /// Determines the owner of each externalIP from the neighbour table. Returns the IPs whose ownership changed.
+    /// Checks in the ARP/NDP neighbour table whether a LAN host or another cluster node already uses each externalIP. Returns each IP with
+    /// a new or changed result as a `Place::Address`.
     pub(super) fn resolve_owners(
         &mut self,
         around: &Surroundings,

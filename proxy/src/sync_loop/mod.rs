@@ -116,9 +116,10 @@ struct SyncLoop<D> {
     schedule: Schedule,
     /// Whether dirty Services are waiting for the next sync pass.
     has_backlog: bool,
-    /// Node liveness has changed. The datapath must sync even without a new plan, to update removed endpoints and direct forwarding.
+    /// Whether any node's liveness has changed since the last sync. The datapath must then sync even if no Service changed, to update
+    /// draining endpoints and direct forwarding (DSR).
     have_peers_changed: bool,
-    /// IPv6 was in use when the datapath was last prepared for it.
+    /// Whether this node or a Service had an IPv6 address at the last call of `prepare_ipv6`.
     uses_ipv6: bool,
     last_pass: Instant,
     /// The trigger times of EndpointSlice changes that are not programmed yet, in Unix milliseconds.
@@ -236,8 +237,8 @@ impl<D: Datapath> SyncLoop<D> {
         update
     }
 
-    /// Collects the change batches that closely follow a sync pass, so that a rollout does not cause a hundred passes.
-    /// A single change does not wait.
+    /// Collects object changes until the minimum interval since the last sync has passed, so that a rollout does not cause a hundred syncs.
+    /// A change after a quiet period does not wait.
     async fn gather(&mut self, changes: &mut mpsc::Receiver<Batch>) {
         let end = self.last_pass + self.config.gather;
         for _ in 0..MAX_BATCHES_PER_PASS {
@@ -275,7 +276,7 @@ impl<D: Datapath> SyncLoop<D> {
     /// Runs a partial sync of the changed Services.
     async fn sync(&mut self) {
         let began = Instant::now();
-        // Clearing the backlog flag is safe even if this sync returns early, because an audit then programs the waiting Services.
+        // Clearing the flag cannot strand queued Services: this sync either sets the flag again, or runs an audit that programs them.
         self.has_backlog = false;
         self.tune().await;
         if self.planner.state().uses_ipv6() != self.uses_ipv6 {

@@ -11,8 +11,8 @@ use crate::config::Config;
 const FLUSHES_BEFORE_BACKOFF: u32 = 8;
 /// How long Service changes may postpone a kernel state audit that is due. After this delay, changes wait until the audit ends.
 const MAX_AUDIT_DELAY: Duration = Duration::from_secs(3);
-/// Between these numbers of virtual servers, the period of audits grows in proportion: from 30 s to 50 s by default. Audits are most of
-/// what a large idle proxy does, and 50 s leave time to repair another program's change within a minute.
+/// The range of virtual server counts over which the kernel audit interval grows, from 30 s to 50 s by default. Audits dominate the CPU use
+/// of a large idle proxy, and 50 s still repairs another program's change within a minute.
 const AUDIT_STRETCH_SERVERS: (u32, u32) = (6_000, 10_000);
 /// Rate-limits inspections (on-demand kernel readings), so that status requests cannot keep the proxy busy.
 const MIN_INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,7 +98,8 @@ impl Schedule {
         self.virtual_servers = virtual_servers;
     }
 
-    /// Schedules the next audit after an audit or startup. The period counts from the audit's start, but a pause follows a slow audit too.
+    /// Schedules the next kernel state audit: one period after the finished audit began, but at least half a period from `now`. If not
+    /// `is_complete`, the period is the retry backoff.
     pub(super) fn audited(&mut self, is_complete: bool, now: Instant) {
         if is_complete {
             self.retries.reset();

@@ -19,7 +19,7 @@ const CLOSING: &str = "closing";
 const SEGMENT: &str = "segment";
 const KNOWN: &str = "known";
 
-/// The ingress hook priority: after direct forwarding (100).
+/// The priority of the ingress hook, which runs after the direct forwarding (DSR) chain at priority 100.
 const PRIORITY: i32 = 110;
 /// How long a TCP connection stays in the set `open` after its first segment, in seconds.
 const FIRST_TIMEOUT: u32 = 60;

@@ -11,7 +11,7 @@ const BATCH_ENTRIES: usize = 128;
 /// The dumping thread waits for a reader that is this many batches behind, so memory does not grow with the conntrack table.
 const MAX_QUEUED_BATCHES: usize = 2;
 
-/// The threads that will share the next conntrack dump. `Some` while the leading thread waits for followers.
+/// The threads that will share the next conntrack dump. `Some` while the thread that will run the dump waits for others to join.
 #[derive(Debug, Default)]
 pub(super) struct Dumps(Mutex<Option<Vec<SyncSender<Vec<Entry>>>>>);
 

@@ -41,7 +41,7 @@ const JOIN_TIME_PER_ENTRY: Duration = Duration::from_nanos(100);
 /// Whether a conntrack dump may be shared with other threads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Dump {
-    /// The dump begins at once, and no other thread can slow it down. For work on which traffic depends.
+    /// The conntrack dump is not shared, so it begins at once and no other thread can slow it down. For work on which traffic depends.
     Private,
     /// One conntrack dump serves all threads that ask at about the same time. Blocks the calling thread.
     Shared,

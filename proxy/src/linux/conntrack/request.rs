@@ -76,7 +76,8 @@ impl Filter<'_> {
     }
 }
 
-/// The conntrack dump request for the virtual servers in `family`, filtered by port and IP if all share them. `None` if there are none.
+/// The request to dump the conntrack entries for the `servers` in `family`. Filters by port or IP if all those servers share it. `None` if
+/// no server is in `family`.
 fn list(
     family: Family,
     protocol: Protocol,

@@ -8,7 +8,7 @@ use super::events::Events;
 use super::lock;
 use crate::linux::netlink::namespace;
 
-/// The shared conntrack state, by network namespace. Hand-back and the proxy start independently, and either may run alone.
+/// The shared conntrack state, by network namespace. Global, because the tasks that use conntrack start independently of each other.
 static SERVICES: Mutex<BTreeMap<u64, Weak<Service>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug, Default)]

@@ -129,7 +129,8 @@ impl<S: Socket> IpVs<S> {
         let todo: Vec<usize> = (0..ops.len())
             .filter(|i| ops.get(*i).is_some_and(|op| Object::of(op).is_some()))
             .collect();
-        // The index of each object's last deletion. An earlier "set" of that object needs no retry.
+        // The index in `ops` of each IPVS server's last deletion. A creation that fails with EEXIST is retried as an update, unless the
+        // server is deleted later in `ops`.
         let mut deleted = HashMap::new();
         for &i in &todo {
             if let Some(op @ (Op::DelVirtualServer(_) | Op::DelRealServer(..))) = ops.get(i) {

@@ -10,10 +10,10 @@ use ferrolb_api::Family;
 /// `NF_INET_NUMHOOKS`.
 pub(super) const HOOKS: usize = 5;
 const BUILT_IN: [&str; HOOKS] = ["PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"];
-/// Length of `struct xt_entry_target`, and where its name is.
+/// The length of `struct xt_entry_target`.
 const TARGET: usize = 32;
 const TARGET_NAME: Range<usize> = 2..31;
-/// `-NF_DROP - 1`. Verdicts are negative, and offsets are not.
+/// The x_tables encoding of DROP, `-NF_DROP - 1`. In a standard target, a negative value is a verdict, and any other is a jump offset.
 const DROP: i32 = -1;
 
 /// For each hook that the table has: the offsets of its first rule and of its policy.

@@ -17,7 +17,7 @@ const MAX_LISTED_PER_TURN: usize = 64;
 /// The maximum number of IPs assigned to `kube-ipvs0`.
 const MAX_LISTED_ADDRESSES: usize = 16_384;
 
-/// Tracks the IPv4 address assignments on `kube-ipvs0`. Each read of the kernel's state resynchronises it.
+/// Tracks which IPv4 Service IPs still have to be assigned to `kube-ipvs0`. Resynchronised whenever the kernel's state is read.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     /// The number of IPs assigned to `kube-ipvs0`.
@@ -48,8 +48,8 @@ impl Listing {
         now
     }
 
-    /// Records the deletion of an IP. Returns a waiting IP that must be assigned first, because an interface that loses its last address
-    /// loses all its routes (`fib_inetaddr_event`).
+    /// Records the deletion of an IP from `kube-ipvs0`. May return a routed but unassigned IP to assign first, because an interface that
+    /// loses its last address loses all its routes (`fib_inetaddr_event`).
     pub(super) fn remove(&mut self, addr: IpAddr) -> Option<IpAddr> {
         if addr.is_ipv6() || self.waiting.remove(&addr) {
             return None;

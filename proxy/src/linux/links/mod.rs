@@ -169,8 +169,8 @@ impl<S: Socket> Links<S> {
         }
     }
 
-    /// Gives the existing addresses on `kube-ipvs0` ferrolb's local routes. If the interface was just brought up (`raised`), also deletes
-    /// the routes that the kernel re-created after ours, which survive while the interface is down.
+    /// Installs ferrolb's local route for each IP already on `kube-ipvs0`. If the interface was just brought up (`raised`), also deletes
+    /// the duplicate local routes that the kernel created at that moment.
     async fn adopt(&mut self, index: u32, raised: bool) -> Result<(), KernelError> {
         let mut addresses = read::addresses(&mut self.channel, Family::V4, index).await?;
         let global = addresses
@@ -380,8 +380,8 @@ impl<S: Socket> Links<S> {
         }
     }
 
-    /// Deletes `kube-ipvs0` together with its addresses and routes. If it has addresses in `kept`, it stays, and only the others are
-    /// deleted. A link of another kind with that name is not ours and stays.
+    /// Deletes `kube-ipvs0` with its addresses and routes. If the interface has IPs inside the CIDRs `kept`, deletes only its other IPs. An
+    /// interface with that name which is not a dummy is left unchanged.
     pub(crate) async fn delete(&mut self, kept: &[IpNet]) -> Result<(), KernelError> {
         let Some(dummy) = self.find().await?.filter(|d| d.is_dummy) else {
             return Ok(());
@@ -391,10 +391,11 @@ impl<S: Socket> Links<S> {
             .union(&misrouted)
             .copied()
             .partition(|addr| kept.iter().any(|net| net.contains(addr)));
-        // The route of a Service IP may have replaced that of another interface with the same IP, such as `nodelocaldns`.
+        // Restore the local route of any other interface that has a Service IP, such as `nodelocaldns`: ferrolb's route
+        // may have replaced it.
         for (addr, index) in read::other_addresses(&mut self.channel, dummy.index).await? {
             if ours.contains(&addr) {
-                // The kernel refuses the route if it still exists.
+                // Ignore the error that the kernel returns if the local route to restore still exists.
                 _ = self
                     .channel
                     .command(message::add_kernels_route(addr, index));

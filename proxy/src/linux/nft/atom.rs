@@ -22,7 +22,7 @@ const NF_ACCEPT: u32 = 1;
 pub(super) const UPDATE: u32 = 1;
 pub(super) const DELETE: u32 = 2;
 
-/// Converts a 32-bit register number to the number that `nft` uses, which names the 128-bit register if one starts at `at`.
+/// Converts the 32-bit register number `at` to the number that `nft` would use: that of the 128-bit register starting there, if any.
 pub(super) fn register(at: u32) -> u32 {
     let word = at - REG32;
     if word.is_multiple_of(4) {

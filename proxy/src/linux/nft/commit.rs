@@ -23,7 +23,7 @@ struct Unit<'a> {
     set: &'a SetDef,
     element: &'a Element,
     add: bool,
-    /// The element exists with another value, so it is deleted first.
+    /// Whether the map already has this key with another value, so that the old element must be deleted first.
     replaces: bool,
 }
 

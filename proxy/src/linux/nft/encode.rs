@@ -72,7 +72,8 @@ pub(super) fn key_type(key: &[Field]) -> (u32, u32) {
     })
 }
 
-/// Whether the kernel's type `number` matches a set's `key`. `nft` and earlier ferrolb versions declare an endpoint index as an integer.
+/// Whether the kernel's key type `number` matches a set's `key` fields. An endpoint index may have the type `mark`, or `integer` as `nft`
+/// and earlier ferrolb versions declare it.
 pub(super) fn is_key_type(number: u32, key: &[Field]) -> bool {
     let (own, _) = key_type(key);
     number == own || key.last() == Some(&Field::Slot) && number == own ^ TYPE_MARK ^ TYPE_INTEGER
@@ -134,8 +135,8 @@ pub(super) fn new_table(table: TableId) -> Message {
     let mut message = table.table();
     let attributes = &mut message.attributes;
     attributes.push(TableAttribute::UserData(data));
-    // A name that ends with a space asks for a table that only this socket may change. `nft` drops the space when it loads a saved
-    // ruleset, which the kernel would otherwise refuse as a whole.
+    // A trailing space in the name selects the `owner` flag, so only this socket may change the table. `nft` drops the space when it loads
+    // a saved ruleset, so the load does not touch the owned table, which the kernel would refuse.
     if table.name.ends_with(' ') {
         attributes.push(TableAttribute::Flags(TableFlags::Owner));
     }

@@ -267,7 +267,8 @@ fn dnat(family: Family, port: Option<u32>) -> Expression {
     other("nat", attributes)
 }
 
-/// The IP family that must be matched before a statement. Conntrack keys need none: they do not match on the other family.
+/// The IP family that a rule must match (`meta nfproto`) before `statement`, if any. A conntrack address needs no such match, because it
+/// never matches a packet of the other family.
 fn implied(statement: &Statement) -> Option<Family> {
     match *statement {
         Statement::Family(f) | Statement::Dnat(f, ..) | Statement::DnatToSelf(f) => Some(f),

@@ -89,7 +89,7 @@ impl<S: Socket> Nft<S> {
         }
     }
 
-    /// Omits each of these base chains from the table until an element needs it.
+    /// Omits each of the base `chains` from the nftables table until one of that chain's sets has an element.
     pub(crate) fn with_on_demand(mut self, chains: &[OnDemand]) -> Self {
         self.on_demand = OnDemandChains::take_from(&mut self.table, chains);
         self
@@ -143,7 +143,8 @@ impl<S: Socket> Nft<S> {
         Ok(present)
     }
 
-    /// Adds an affinity timeout chain if it is missing. On failure, the element that needs the chain fails too, which triggers a repair.
+    /// Adds the nftables chain for a session affinity timeout, if missing. Errors are ignored: adding the map element that refers to the
+    /// chain then fails too, which triggers a repair.
     async fn add_timeout_chain(&mut self, name: &'static str) {
         let Some(chain) = timeouts::missing_chain(&self.table, name) else {
             return;
@@ -266,7 +267,7 @@ impl<S: Socket> Nft<S> {
     /// Whether the table has its sets, chains and rules, and exactly the set elements in `held`. The elements are read only if a ruleset of
     /// the network namespace has changed since they were last verified.
     pub(crate) async fn verify(&mut self, held: &Elements) -> Result<bool, KernelError> {
-        // Read the generation first, so that a concurrent change gets a later generation.
+        // Read the nftables generation ID before the table, so that the next call notices a change made during this one.
         let now = read::generation(&mut self.channel).await?;
         let present = self.present().await?;
         if !present.is(&self.table) {
@@ -352,10 +353,10 @@ impl<S: Socket> Nft<S> {
         read::strict_chains(&mut self.channel).await
     }
 
-    /// Whether the base chains are active, have the right number of rules, and are not a reloaded copy. This takes one request while nobody
-    /// changes any ruleset in the network namespace, and about one more for each base chain after a change. It reads no elements.
+    /// Whether the table's base chains are active, have the right number of rules, and were not reloaded from a saved ruleset. Takes one
+    /// netlink request if the ruleset is unchanged, and otherwise about one more per base chain. Reads no set elements.
     pub(crate) async fn intact(&mut self) -> Result<bool, KernelError> {
-        // Read the generation before the chains, so that a concurrent change gets a later generation.
+        // Read the nftables generation ID before the chains, so that the next call notices a change made during this one.
         let now = read::generation(&mut self.channel).await?;
         if now.is_some() && now == self.intact {
             return Ok(true);

@@ -140,7 +140,7 @@ impl LoadedRuleset {
         out
     }
 
-    /// The messages that delete the sets and chains which the table no longer has.
+    /// The messages that delete the sets and chains which are in the kernel but not in the desired `table`.
     pub(super) fn obsolete(&self, table: &Table) -> Vec<Message> {
         let name = TableId::of(table);
         let chains = self

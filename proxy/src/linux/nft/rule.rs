@@ -74,7 +74,7 @@ pub struct SetDef {
     pub interval: bool,
     /// The size limit, if rules fill the set (`flags dynamic`). Elements of a dynamic map expire; elements of a dynamic set have counters.
     pub learns: Option<u32>,
-    /// After how many seconds an element expires, unless a rule says otherwise.
+    /// The default timeout of the set's elements, in seconds. A rule that adds an element may set another timeout.
     pub timeout: Option<u32>,
     /// Comment for people who list the table.
     pub comment: &'static str,

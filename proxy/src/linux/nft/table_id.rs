@@ -49,7 +49,7 @@ impl TableRef<'_> {
         TableMessage { attributes }
     }
 
-    /// Selects one chain, or all chains.
+    /// The netlink message body that selects the table's chain `name`, or all its chains for `None`.
     pub(super) fn chain(self, name: Option<&str>) -> ChainMessage {
         let mut attributes = vec![ChainAttribute::Table(self.name.to_owned())];
         attributes.extend(name.map(str::to_owned).map(ChainAttribute::Name));
@@ -63,7 +63,7 @@ impl TableRef<'_> {
         RuleMessage { attributes }
     }
 
-    /// Selects one set, or all sets.
+    /// The netlink message body that selects the table's set `name`, or all its sets for `None`.
     pub(super) fn set(self, name: Option<&str>) -> SetMessage {
         let mut attributes = vec![SetAttribute::Table(self.name.to_owned())];
         attributes.extend(name.map(str::to_owned).map(SetAttribute::Name));

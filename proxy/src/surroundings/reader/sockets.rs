@@ -91,8 +91,7 @@ fn listener(line: &str, state: &str) -> Option<SocketAddr> {
     (fields.nth(1)? == state).then_some(local)
 }
 
-/// The ephemeral port range, `net.ipv4.ip_local_port_range`, which applies to IPv6 too. If the sysctl is unreadable: Linux's default
-/// range and all higher ports.
+/// The ephemeral port range, `net.ipv4.ip_local_port_range`, which applies to IPv6 too. Returns 32768-65535 if the sysctl is unreadable.
 fn sources() -> RangeInclusive<u16> {
     let text = std::fs::read_to_string(Path::new(NET).join("ipv4/ip_local_port_range"));
     let range = |text: &str| {

@@ -22,7 +22,7 @@ pub enum Selector {
     Link(u32, u32),
     /// Octets of the IP header: offset and length.
     Network(u32, u32),
-    /// Octets of IPv6's fragment header. The rule ends here if there is none.
+    /// Octets of IPv6's fragment header: offset and length. A packet without that header does not match the rule.
     Fragment(u32, u32),
     /// Octets from the start of the transport header: offset and length.
     Transport(u32, u32),
