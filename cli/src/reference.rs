@@ -10,8 +10,8 @@ use crate::command::Cli;
 const HEAD: &str = "\
 # Settings
 
-Every field of the objects that you write, and every option of the daemons. [Annotations](annotations.md) lists the annotations, and
-[Configure](configure.md) explains kube-proxy's settings. This page is generated from the program.
+This page lists every CRD field and daemon option. [Annotations](annotations.md) lists the annotations, and
+[Configure](configure.md) explains kube-proxy's settings. The tables are generated from the binary.
 ";
 
 /// Escapes text for a Markdown table cell.

@@ -44,7 +44,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Addresses for Services of type LoadBalancer.
+        description: A pool of load-balancer IPs for Services.
         properties:
           apiVersion:
             type: string
@@ -55,7 +55,7 @@ spec:
           spec:
             properties:
               addresses:
-                description: Prefixes (192.0.2.0/28) and ranges (192.0.2.1-192.0.2.9), of either family.
+                description: IPv4 or IPv6 CIDRs (192.0.2.0/28) and ranges (192.0.2.1-192.0.2.9).
                 items:
                   maxLength: 128
                   type: string
@@ -80,17 +80,17 @@ spec:
                 type: array
               autoAssign:
                 default: true
-                description: Whether Services that name no pool get addresses from this pool.
+                description: Assign IPs to Services that request no pool or IP.
                 type: boolean
               avoidBuggyIPs:
                 default: false
-                description: Leave out addresses that end in .0 and .255.
+                description: Exclude IPs that end in .0 or .255.
                 type: boolean
               serviceAllocation:
-                description: "Which Services may use the pool: their namespace and one of the selectors must match."
+                description: Restricts the pool to Services that match both a namespace and a selector.
                 properties:
                   namespaceSelectors:
-                    description: Namespaces by label.
+                    description: Namespace label selectors.
                     items:
                       properties:
                         matchExpressions:
@@ -129,16 +129,16 @@ spec:
                     maxItems: 256
                     type: array
                   namespaces:
-                    description: Namespaces by name.
+                    description: Namespace names.
                     items:
                       type: string
                     type: array
                   priority:
-                    description: Pools with a lower number are tried first, those with 0 last.
+                    description: Lower numbers are tried first, but 0 is last.
                     minimum: 0
                     type: integer
                   serviceSelectors:
-                    description: Services by label.
+                    description: Service label selectors.
                     items:
                       properties:
                         matchExpressions:
@@ -181,38 +181,38 @@ spec:
             - addresses
             type: object
           status:
-            description: How full the pool is; written by the controller.
+            description: Pool usage, written by the controller.
             properties:
               assignedIPv4:
-                description: IPv4 addresses that Services have.
+                description: Number of assigned IPv4 addresses.
                 format: int64
                 type: integer
               assignedIPv6:
-                description: IPv6 addresses that Services have.
+                description: Number of assigned IPv6 addresses.
                 format: int64
                 type: integer
               availableIPv4:
-                description: IPv4 addresses that no Service has.
+                description: Number of available IPv4 addresses.
                 format: int64
                 type: integer
               availableIPv6:
-                description: IPv6 addresses that no Service has.
+                description: Number of available IPv6 addresses.
                 format: int64
                 type: integer
               quotas:
-                description: "With ferrolb.io/quota: what each namespace gets, and what it has."
+                description: Limit and usage per namespace, if ferrolb.io/quota is set.
                 items:
                   properties:
                     assignedIPv4:
-                      description: IPv4 addresses that its Services have.
+                      description: Number of IPv4 addresses assigned in the namespace.
                       format: int64
                       type: integer
                     assignedIPv6:
-                      description: IPv6 addresses that its Services have.
+                      description: Number of IPv6 addresses assigned in the namespace.
                       format: int64
                       type: integer
                     limit:
-                      description: The most addresses of each family.
+                      description: Maximum number of IPs per IP family.
                       format: int64
                       type: integer
                     namespace:
@@ -220,14 +220,12 @@ spec:
                   type: object
                 type: array
               recentlyUsed:
-                description: "With ferrolb.io/reuse-delay: addresses that Services have, or had a short time ago."
+                description: Assigned and recently released IPs, if ferrolb.io/reuse-delay is set.
                 items:
                   type: string
                 type: array
               withheld:
-                description: >-
-                  Addresses that no Service gets, because a node, a gateway or another host has
-                  them.
+                description: IPs excluded from allocation because a node, gateway or other host uses them.
                 items:
                   type: string
                 type: array
@@ -270,7 +268,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Which pools are announced on the local network, and from where.
+        description: Announces pools on layer 2, from the selected nodes and interfaces.
         properties:
           apiVersion:
             type: string
@@ -281,12 +279,12 @@ spec:
           spec:
             properties:
               interfaces:
-                description: Interfaces to announce on; if empty, all interfaces.
+                description: Interface names; if empty, those on the VIP's LAN, or all if the LAN is unknown.
                 items:
                   type: string
                 type: array
               ipAddressPoolSelectors:
-                description: Pools by label.
+                description: Pool label selectors.
                 items:
                   properties:
                     matchExpressions:
@@ -325,7 +323,7 @@ spec:
                 maxItems: 256
                 type: array
               ipAddressPools:
-                description: Pools by name; if no pool is given by name or label, all pools.
+                description: Pool names; without names or selectors, all pools.
                 items:
                   type: string
                 type: array
@@ -369,9 +367,7 @@ spec:
                 maxItems: 256
                 type: array
               preferredNodeSelectors:
-                description: >-
-                  Nodes that are preferred for announcing; the weights of matching selectors add
-                  up.
+                description: Preferred nodes. Each entry has a weight (1-100) and a preference (selector).
                 items:
                   properties:
                     preference:
@@ -420,7 +416,7 @@ spec:
                 maxItems: 256
                 type: array
               serviceSelectors:
-                description: Services by label; if empty, all Services.
+                description: Service label selectors; if empty, all Services.
                 items:
                   properties:
                     matchExpressions:
@@ -497,7 +493,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Which node announces a Service; written by that node.
+        description: The node that announces a Service on layer 2, written by that node.
         properties:
           apiVersion:
             type: string
@@ -563,9 +559,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: >-
-          Whether the configuration is in force as it is written; written by the
-          controller.
+        description: Result of validating the configuration, written by the controller.
         properties:
           apiVersion:
             type: string
@@ -578,22 +572,20 @@ spec:
           status:
             properties:
               errorSummary:
-                description: The mistakes, one a line.
+                description: Configuration errors, one per line.
                 type: string
               knownAddresses:
                 additionalProperties:
                   items:
                     type: string
                   type: array
-                description: >-
-                  By load balancer class, what Services may have. A status with another address
-                  is not believed.
+                description: IPs that may be assigned, per loadBalancerClass. Other status IPs are rejected.
                 type: object
               result:
-                description: Valid, or Invalid if there are mistakes.
+                description: Valid, or Invalid if there are errors.
                 type: string
               warnings:
-                description: What is in force, but probably not meant.
+                description: Settings that are in effect, but probably unintended.
                 items:
                   type: string
                 type: array
@@ -634,7 +626,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: A router to which the nodes announce addresses.
+        description: A BGP router that the nodes peer with.
         properties:
           apiVersion:
             type: string
@@ -645,51 +637,49 @@ spec:
           spec:
             properties:
               bfdProfile:
-                description: The BFDProfile by which the router watches the nodes.
+                description: BFDProfile name; enables BFD.
                 type: string
               connectTime:
-                description: The pause between two attempts to connect.
+                description: Delay between connection attempts, 1s to 65535s; exponential backoff by default.
                 type: string
               disableMP:
                 description: Has no effect.
                 type: boolean
               dualStackAddressFamily:
-                description: The router gets routes of both IP families.
+                description: Advertise both IP families over this session.
                 type: boolean
               dynamicASN:
-                description: "In place of peerASN: internal for myASN, or external for any other."
+                description: Replaces peerASN. Use internal to accept myASN, or external for any other ASN.
                 type: string
               ebgpMultiHop:
-                description: The router is more than one hop away.
+                description: Allow an eBGP router several hops away.
                 type: boolean
               enableGracefulRestart:
                 description: The router keeps the routes while an agent restarts; true by default.
                 type: boolean
               holdTime:
-                description: >-
-                  After how long a silence a session ends; by default 9s, or more if the router
-                  refuses that.
+                description: Hold time, 3s to 65535s; by default 9s, or more if the router refuses.
                 type: string
               interface:
                 description: Not supported.
                 type: string
               keepaliveTime:
-                description: The time between two keepalives; a third of the hold time by default.
+                description: Keepalive interval, such as 3s; capped at a third of the hold time.
                 type: string
               localASN:
-                description: The AS number that this peer sees in place of myASN.
+                description: Overrides myASN for this peer; eBGP only.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
                 type: integer
               myASN:
-                description: The AS number of the nodes.
+                description: AS number (ASN) of the nodes.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
                 type: integer
               nodeSelectors:
-                description: Nodes that peer with it; if empty, all nodes.
+                description: Nodes that peer with the router; if empty, all nodes.
                 items:
                   properties:
                     matchExpressions:
@@ -728,39 +718,37 @@ spec:
                 maxItems: 256
                 type: array
               password:
-                description: The key for TCP-MD5.
+                description: TCP MD5 password.
                 type: string
               passwordSecret:
                 properties:
                   name:
-                    description: >-
-                      A Secret of the type kubernetes.io/basic-auth in this namespace, with the key
-                      password.
+                    description: A kubernetes.io/basic-auth Secret in this namespace, with the key password.
                     type: string
                   namespace:
                     description: Has no effect.
                     type: string
                 type: object
               peerASN:
-                description: The AS number of the router.
+                description: Router ASN.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
                 type: integer
               peerAddress:
-                description: The address of the router.
+                description: Router IP.
                 type: string
               peerPort:
-                description: Its port; 179 by default.
+                description: Router TCP port; 179 by default.
                 format: int64
                 maximum: 65535
                 minimum: 0
                 type: integer
               routerID:
-                description: The router ID of a node; by default its IPv4 address.
+                description: BGP router ID; by default the node's IPv4 address.
                 type: string
               sourceAddress:
-                description: The address from which a node connects.
+                description: Source IP of the session.
                 type: string
               vrf:
                 description: Not supported.
@@ -792,7 +780,7 @@ spec:
     name: v1beta2
     schema:
       openAPIV3Schema:
-        description: A router to which the nodes announce addresses.
+        description: A BGP router that the nodes peer with.
         properties:
           apiVersion:
             type: string
@@ -803,51 +791,49 @@ spec:
           spec:
             properties:
               bfdProfile:
-                description: The BFDProfile by which the router watches the nodes.
+                description: BFDProfile name; enables BFD.
                 type: string
               connectTime:
-                description: The pause between two attempts to connect.
+                description: Delay between connection attempts, 1s to 65535s; exponential backoff by default.
                 type: string
               disableMP:
                 description: Has no effect.
                 type: boolean
               dualStackAddressFamily:
-                description: The router gets routes of both IP families.
+                description: Advertise both IP families over this session.
                 type: boolean
               dynamicASN:
-                description: "In place of peerASN: internal for myASN, or external for any other."
+                description: Replaces peerASN. Use internal to accept myASN, or external for any other ASN.
                 type: string
               ebgpMultiHop:
-                description: The router is more than one hop away.
+                description: Allow an eBGP router several hops away.
                 type: boolean
               enableGracefulRestart:
                 description: The router keeps the routes while an agent restarts; true by default.
                 type: boolean
               holdTime:
-                description: >-
-                  After how long a silence a session ends; by default 9s, or more if the router
-                  refuses that.
+                description: Hold time, 3s to 65535s; by default 9s, or more if the router refuses.
                 type: string
               interface:
                 description: Not supported.
                 type: string
               keepaliveTime:
-                description: The time between two keepalives; a third of the hold time by default.
+                description: Keepalive interval, such as 3s; capped at a third of the hold time.
                 type: string
               localASN:
-                description: The AS number that this peer sees in place of myASN.
+                description: Overrides myASN for this peer; eBGP only.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
                 type: integer
               myASN:
-                description: The AS number of the nodes.
+                description: AS number (ASN) of the nodes.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
                 type: integer
               nodeSelectors:
-                description: Nodes that peer with it; if empty, all nodes.
+                description: Nodes that peer with the router; if empty, all nodes.
                 items:
                   properties:
                     matchExpressions:
@@ -886,39 +872,37 @@ spec:
                 maxItems: 256
                 type: array
               password:
-                description: The key for TCP-MD5.
+                description: TCP MD5 password.
                 type: string
               passwordSecret:
                 properties:
                   name:
-                    description: >-
-                      A Secret of the type kubernetes.io/basic-auth in this namespace, with the key
-                      password.
+                    description: A kubernetes.io/basic-auth Secret in this namespace, with the key password.
                     type: string
                   namespace:
                     description: Has no effect.
                     type: string
                 type: object
               peerASN:
-                description: The AS number of the router.
+                description: Router ASN.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
                 type: integer
               peerAddress:
-                description: The address of the router.
+                description: Router IP.
                 type: string
               peerPort:
-                description: Its port; 179 by default.
+                description: Router TCP port; 179 by default.
                 format: int64
                 maximum: 65535
                 minimum: 0
                 type: integer
               routerID:
-                description: The router ID of a node; by default its IPv4 address.
+                description: BGP router ID; by default the node's IPv4 address.
                 type: string
               sourceAddress:
-                description: The address from which a node connects.
+                description: Source IP of the session.
                 type: string
               vrf:
                 description: Not supported.
@@ -961,7 +945,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Which pools are announced to which routers, and how.
+        description: Advertises pools to BGP peers, and sets the route attributes.
         properties:
           apiVersion:
             type: string
@@ -972,32 +956,30 @@ spec:
           spec:
             properties:
               aggregationLength:
-                description: The length of the IPv4 prefixes; 32 by default.
+                description: IPv4 prefix length; 32 by default.
                 format: int64
                 maximum: 32
                 minimum: 1
                 type: integer
               aggregationLengthV6:
-                description: The length of the IPv6 prefixes; 128 by default.
+                description: IPv6 prefix length; 128 by default.
                 format: int64
                 maximum: 128
                 minimum: 1
                 type: integer
               asPathPrepend:
-                description: >-
-                  How often the AS number is repeated in the path, so that routers in another AS
-                  prefer other routes.
+                description: Extra copies of the ASN in the AS path, 1 to 10; eBGP only.
                 format: int64
                 maximum: 10
                 minimum: 1
                 type: integer
               communities:
-                description: Communities such as 64500:100 or large:64500:1:2, or their names.
+                description: Communities such as 64500:100 or large:64500:1:2, or Community aliases.
                 items:
                   type: string
                 type: array
               ipAddressPoolSelectors:
-                description: Pools by label.
+                description: Pool label selectors.
                 items:
                   properties:
                     matchExpressions:
@@ -1036,12 +1018,12 @@ spec:
                 maxItems: 256
                 type: array
               ipAddressPools:
-                description: Pools by name; if no pool is given by name or label, all pools.
+                description: Pool names; without names or selectors, all pools.
                 items:
                   type: string
                 type: array
               localPref:
-                description: The local preference, for routers in the same AS.
+                description: Local preference; iBGP only.
                 format: int64
                 maximum: 4294967295
                 minimum: 0
@@ -1086,12 +1068,12 @@ spec:
                 maxItems: 256
                 type: array
               peers:
-                description: BGPPeers by name; if empty, all.
+                description: BGPPeer names; if empty, all peers.
                 items:
                   type: string
                 type: array
               serviceSelectors:
-                description: Services by label; if empty, all Services.
+                description: Service label selectors; if empty, all Services.
                 items:
                   properties:
                     matchExpressions:
@@ -1165,7 +1147,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: How quickly a router notices that a node is gone.
+        description: BFD settings for fast failure detection.
         properties:
           apiVersion:
             type: string
@@ -1176,7 +1158,7 @@ spec:
           spec:
             properties:
               detectMultiplier:
-                description: After how many missing packets the router takes a node for dead; 3 by default.
+                description: Missed packets before the router declares a node down; 3 by default.
                 format: int64
                 maximum: 255
                 minimum: 2
@@ -1188,27 +1170,25 @@ spec:
                 minimum: 10
                 type: integer
               echoMode:
-                description: Has no effect. BFD runs without echoes.
+                description: Has no effect.
                 type: boolean
               minimumTtl:
-                description: The least TTL of packets from a router that is several hops away.
+                description: Minimum TTL of packets from a multihop router.
                 format: int64
                 maximum: 254
                 minimum: 1
                 type: integer
               passiveMode:
-                description: A node waits until the router sends.
+                description: Wait for the router to start BFD.
                 type: boolean
               receiveInterval:
-                description: >-
-                  The least time between two packets of the router, in milliseconds; 300 by
-                  default.
+                description: Minimum receive interval in milliseconds; 300 by default.
                 format: int64
                 maximum: 60000
                 minimum: 10
                 type: integer
               transmitInterval:
-                description: The least time between two packets of a node, in milliseconds; 300 by default.
+                description: Minimum transmit interval in milliseconds; 300 by default.
                 format: int64
                 maximum: 60000
                 minimum: 10
@@ -1243,7 +1223,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Names for BGP communities.
+        description: Aliases for BGP communities.
         properties:
           apiVersion:
             type: string
@@ -1257,10 +1237,10 @@ spec:
                 items:
                   properties:
                     name:
-                      description: The name.
+                      description: Alias for use in BGPAdvertisements.
                       type: string
                     value:
-                      description: The community.
+                      description: Community, such as 64500:100.
                       type: string
                   type: object
                 type: array
@@ -1303,7 +1283,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: That a node announces a Service by BGP; written by that node.
+        description: A node that advertises a Service over BGP, written by that node.
         properties:
           apiVersion:
             type: string
@@ -1319,7 +1299,7 @@ spec:
                 description: The node that announces the Service.
                 type: string
               peers:
-                description: The BGPPeers to which it is announced, whether or not their sessions are up.
+                description: BGPPeers selected for the Service, whether or not their sessions are up.
                 items:
                   type: string
                 type: array

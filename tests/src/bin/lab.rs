@@ -53,7 +53,7 @@ enum Command {
         oldest_kernel: bool,
         /// Run only the tests whose names contain one of these.
         filters: Vec<String>,
-        /// Leave out the tests whose names contain this.
+        /// Skip tests whose names contain this string.
         #[arg(long)]
         skip: Vec<String>,
         /// Seconds until they are given up.
