@@ -27,10 +27,14 @@ pub fn use_defaults() {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_benchmark_uses_the_default_timers() {
+    fn every_timed_benchmark_uses_the_default_timers() {
         let benches = crate::paths::workspace().join("tests/benches");
         for entry in std::fs::read_dir(benches).unwrap() {
             let mut path = entry.unwrap().path();
+            // `bench-packets` counts kernel instructions while the agents are stopped, so their timers cannot affect its figures.
+            if path.ends_with("packets") {
+                continue;
+            }
             if path.is_dir() {
                 path.push("main.rs");
             }
