@@ -25,7 +25,7 @@ pub struct L2Advertisement {
     pub node_selectors: Vec<LabelSelector>,
     /// The preferred announcers. Any other eligible node announces if no preferred node can.
     pub preferred_nodes: Vec<PreferredNodes>,
-    /// Interfaces to announce on; if empty, all interfaces.
+    /// Interfaces to announce on; if empty, ferrolb chooses them by the VIP's subnet.
     pub interfaces: Vec<String>,
     /// Label selectors for the advertised Services; if empty, all Services.
     pub service_selectors: Vec<LabelSelector>,

@@ -23,7 +23,7 @@ const SLOW_PROBE_INTERVAL: u32 = 8;
 #[derive(Debug, Default)]
 struct Entry {
     neighbour: Neighbour,
-    /// False if the neighbour has left the cluster, or was only found in the hand-back table of an earlier agent.
+    /// False if the peer node has left the cluster, or is known only from the nftables rules of this node's previous agent.
     is_member: bool,
     state: PeerState,
     /// Whether the neighbour node has stayed in contact with this node since the last path probes, and so cannot have

@@ -285,8 +285,8 @@ impl Targets {
         now >= *self.falls_back_at.get_or_insert(now + delay)
     }
 
-    /// After an agent start, reconstructs which peers may still have a virtual server's DSR flows: those in the previous agent's nftables
-    /// table, and those that clients would hash to without this node.
+    /// After an agent start, reconstructs which peers may still have a virtual server's DSR flows: the peers in the previous agent's
+    /// nftables table, and the peers that took this node's share of the clients while it was away.
     fn restore_former(
         &mut self,
         (front, direct): (FrontKey, &Direct),

@@ -38,7 +38,7 @@ pub(super) struct LocalLink {
     pub mac: Mac,
     /// One address in each subnet, without link-local ones.
     pub addresses: Vec<IpNet>,
-    /// Some gateways in the interface's subnets.
+    /// The gateways in the interface's subnets, limited to the first few.
     pub gateways: Vec<IpAddr>,
     /// For a bridge: the indexes and names of its ports that may lead to the LAN.
     pub ports: Vec<(u32, String)>,
