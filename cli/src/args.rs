@@ -212,7 +212,7 @@ pub(crate) struct NodeArgs {
 
     /// ClusterIP range, one per IP family. Connections to unused IPs in the range are rejected
     /// [default: with --manifests, 10.96.0.0/12 excluding pools and subnets; otherwise none]
-    #[arg(long, value_name = "CIDR", help_heading = TRAFFIC_HEADING)]
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', help_heading = TRAFFIC_HEADING)]
     pub(crate) service_cidr: Vec<IpNet>,
 
     /// KubeProxyConfiguration file, which overrides one in the manifest directory. The kubeconfig

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ferrolb_api::endpoints::EndpointIndex;
-use ferrolb_api::internal::NODE_IPS_POOL;
+use ferrolb_api::internal::{NODE_IPS_CLASS, NODE_IPS_POOL};
 use ferrolb_api::quote::quoted;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, ServiceType, TargetPort, TrafficPolicy};
@@ -181,6 +181,10 @@ fn missing_port(view: &Service, ready: u32, index: u16) -> Option<String> {
 fn other_class_message(view: &Service, without: bool) -> String {
     match &view.load_balancer_class {
         _ if !without => "another load balancer announces the Service's VIPs".to_owned(),
+        Some(class) if class == NODE_IPS_CLASS => format!(
+            "the class {NODE_IPS_CLASS} needs a Kubernetes cluster, and a ferrolb installation without a class of its own. Otherwise, \
+             create the Service without this class, and list the node's IP in a pool"
+        ),
         Some(class) => format!(
             "spec.loadBalancerClass is {}, and no load balancer of that class has assigned an IP. Install that load balancer, or create \
              the Service without the field",

@@ -294,7 +294,10 @@ fn node_port_addresses(list: &[String], errors: &mut Errors) -> NodePortAddresse
             "all" | "primary" => {}
             "localhost" => ranges.extend(LOOPBACK),
             text => {
-                let range = net(format!("nodePortAddresses[{i}]"), text);
+                let range = net(format!("nodePortAddresses[{i}]"), text).map_err(|mut error| {
+                    error.message += ", nor one of `primary`, `localhost` and `all`";
+                    error
+                });
                 is_whole &= range.is_ok();
                 ranges.extend(errors.ok(range));
             }
