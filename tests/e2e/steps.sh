@@ -355,7 +355,7 @@ direct() {
   address=$(external_ip web-direct)
   eventually 60 sees_client "$address"
   everywhere "$curl http://$address/hostname" ^web
-  says lan 'ferrolb explain web-direct --kubeconfig' 'node-1 \(50%\) and node-2 \(50%\)'
+  eventually 60 says lan 'ferrolb explain web-direct --kubeconfig' 'node-1 \(50%\) and node-2 \(50%\)'
   for _ in {1..20}; do
     exec {connection}<>"/dev/tcp/$address/80"
     echoes "$connection"
