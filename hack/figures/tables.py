@@ -1,4 +1,5 @@
 """The measured tables of the manual. Each function takes the kept lines by benchmark, and yields the headings and then the rows."""
+from collections.abc import Iterator
 from statistics import median
 
 from .lines import NATIVE, VM, compared, matching, one, some
@@ -29,13 +30,15 @@ def failover(kept):
 
 def outage(kept):
     ours = some(kept["outage"], fault=None, peers=None)
-    ours.sort(key=lambda line: (line["services"], line["forwarding"] != "nat"))
+    ours.sort(key=lambda line: (line.get("overloaded", False), line["services"], line["forwarding"] != "nat"))
     theirs = some(kept["outage"], peers="MetalLB and kube-proxy")
     yield "source ports", "setup", "node failures", "time to the last failed new connection, median", "longest"
     for line in sorted(ours + theirs, key=lambda line: line["ports"]):
         name = line.get("peers") or f"ferrolb with `{line['forwarding']}`"
         if line.get("services"):
             name += f", and {line['services']:,} Services with an endpoint on the failed node"
+        if line.get("overloaded"):
+            name += ", under CPU overload"
         times = line["deaths_ms"]
         yield line["ports"], name, str(len(times)), seconds(median(times)), seconds(max(times))
 
@@ -102,6 +105,24 @@ def budgets(kept):
         ("Idle CPU", 1, "% of a core", line["idle_cores"] * 100),
     ]:
         yield label, f"{budget}{unit}", rounded(value) + unit + (", over the budget" if value > budget else "")
+
+
+def idle(kept: dict[str, list[dict]]) -> Iterator[tuple[str, ...]]:
+    speakers = [line["idle_percent"] / 100 for line in compared(kept["metallb"], "speaker", SPEAKERS)]
+    proxies = [line["idle_cores"] for line in compared(kept["kube-proxy"], "proxy", NFTABLES, **NATIVE, services=1000)]
+    yield "idle CPU per node", "ferrolb", "MetalLB plus kube-proxy"
+    yield "Announcing 500 VIPs on three nodes", *map(percent, speakers)
+    yield "Proxying 1,000 Services with nftables", *map(percent, proxies)
+    yield "Sum", *(percent(speaker + proxy) for speaker, proxy in zip(speakers, proxies))
+
+
+def dns(kept: dict[str, list[dict]]) -> Iterator[tuple[str, ...]]:
+    yield "datapath", "client IPs", "rollouts", "queries sent", "lost before", "while the pod terminates", "after its exit"
+    for datapath, label in {"nftables": "nftables", "ipvs": "IPVS in the VM"}.items():
+        for pods in [1, 100]:
+            lines = some(kept["dns"], datapath=datapath, pods=pods)
+            lost = [sum(line["lost"][phase] for line in lines) for phase in ["before", "terminating", "exited"]]
+            yield label, *(f"{count:,}" for count in [pods, len(lines), sum(line["sent"] for line in lines), *lost])
 
 
 def busy(kept):
@@ -229,6 +250,8 @@ TABLES = {
     "control-plane": (control_plane, "make bench-control-plane"),
     "services-nftables": (services_nftables, "FERROLB_SERVICES=1000,10000,30000 make bench-kube-proxy PROXY=nftables"),
     "services-ipvs": (services_ipvs, "FERROLB_SERVICES=10000 make bench-kube-proxy PROXY=ipvs"),
+    "idle": (idle, "make bench-metallb bench-kube-proxy PROXY=nftables"),
+    "dns": (dns, "make bench-dns PROXY=nftables && make bench-dns PROXY=ipvs"),
     "busy": (busy, "make bench-busy"),
     "moves": (moves, "make bench-moves PROXY=nftables"),
     "direct": (direct, "make bench-connections PROXY=nftables"),
