@@ -78,7 +78,7 @@ pub async fn run<S: Source, W: Writer>(
 }
 
 /// Runs the controller's main loop, like [`run`]. `mandate` selects which Service statuses are written, and whether Services get node IPs.
-/// It is separate because a new field in [`Settings`] would break the public API.
+/// `mandate` is a separate argument because a new field in [`Settings`] would break the public API.
 pub async fn run_controller<S: Source, W: Writer>(
     mut source: S,
     writer: &W,
