@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ferrolb_api::view::Protocol;
 use ferrolb_api::wait::until;
 
-use super::stale::StaleEntries;
+use super::stale::{DNS_IDLE_SECONDS, StaleEntries};
 use crate::linux::conntrack::{Filter, Flows, Requests, lock};
 use crate::linux::sysctl::of_conntrack;
 
@@ -15,9 +15,6 @@ pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Udp, Protocol::Sctp, Prot
 
 /// The pause between conntrack searches for unanswered SYNs, so that the many syncs after a node failure share a few searches.
 const URGENT_PAUSE: Duration = Duration::from_millis(100);
-
-/// How long a draining DNS flow must be idle before its conntrack entry expires. Netlink accepts no shorter timeout.
-const DNS_IDLE_SECONDS: u32 = 1;
 
 pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut requests: Requests) {
     loop {
@@ -34,9 +31,7 @@ pub(super) async fn run(mut flows: Flows, stale: &Mutex<StaleEntries>, mut reque
             let mut draining = Vec::new();
             let ended = flows.end(Filter::To(protocol, &search.servers), |entry| {
                 let stale = lock(stale);
-                // An unanswered flow is not idle: its query may be waiting for an upstream server.
-                let may_expire = entry.flow.is_answered && entry.expires > DNS_IDLE_SECONDS;
-                if may_expire && stale.is_draining(protocol, &entry.flow) {
+                if stale.needs_short_timeout(entry) {
                     draining.push(entry.identity());
                 }
                 stale.contains(protocol, &entry.flow)

@@ -10,7 +10,7 @@ use ferrolb_api::view::Protocol;
 use ipnet::IpNet;
 
 use crate::config::Kind;
-use crate::linux::conntrack::{Flow, MIN_PAUSE_PER_LISTING_TIME};
+use crate::linux::conntrack::{Entry, Flow, MIN_PAUSE_PER_LISTING_TIME};
 use crate::plan::FrontKey;
 
 /// The delay before a failed conntrack deletion is retried.
@@ -20,6 +20,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(50);
 /// The pause between conntrack searches while DNS flows drain.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(400);
+/// How long a draining DNS flow must be idle before its conntrack entry expires. Netlink accepts no shorter timeout.
+pub(super) const DNS_IDLE_SECONDS: u32 = 1;
 
 /// Which UDP or SCTP conntrack entries of a virtual server remain valid. By default, none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -123,12 +125,13 @@ impl StaleEntries {
             .is_some_and(|allowed| !(is_translated && allowed.has(flow)))
     }
 
-    /// Whether a flow leads to a terminating DNS endpoint, and should end as soon as it is idle.
-    pub(super) fn is_draining(&self, protocol: Protocol, flow: &Flow) -> bool {
-        let allowed = self
-            .allowed
-            .get(&(flow.server.ip(), flow.server.port(), protocol));
-        allowed.is_some_and(|allowed| allowed.draining.contains_key(&flow.endpoint))
+    /// Whether a conntrack entry leads to a terminating DNS endpoint, and its timeout must be cut to [`DNS_IDLE_SECONDS`].
+    pub(super) fn needs_short_timeout(&self, entry: &Entry) -> bool {
+        let is_draining = |allowed: &Allowed| allowed.draining.contains_key(&entry.flow.endpoint);
+        // An unanswered flow is not idle: its query may be waiting for an upstream server.
+        entry.flow.is_answered
+            && entry.expires > DNS_IDLE_SECONDS
+            && self.allowed.get(&entry.front()).is_some_and(is_draining)
     }
 
     /// Schedules a conntrack search for DNS flows to terminating endpoints. Flows past their drain deadline become due for deletion.
@@ -209,12 +212,14 @@ impl StaleEntries {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::linux::conntrack::{Entry, Phase};
+    use crate::linux::conntrack::Phase;
 
     #[test]
     fn a_dns_flow_drains_until_its_deadline_and_then_the_searches_end() {
         let front = ([10, 96, 0, 10].into(), 53, Protocol::Udp);
-        let flow = Entry::example(front, ([192, 0, 2, 9], 1).into(), Phase::Open).flow;
+        let [idle, pending] = [Phase::Open, Phase::Unanswered]
+            .map(|phase| Entry::example(front, ([192, 0, 2, 9], 1).into(), phase));
+        let flow = idle.flow;
         let (mut stale, start) = (StaleEntries::new(Kind::Nftables), Instant::now());
         let draining = [(flow.endpoint, start + Duration::from_secs(1))].into();
         stale.allow(
@@ -230,7 +235,8 @@ mod tests {
             assert_eq!(now - start, Duration::from_millis(millis));
             let search = stale.begin(Protocol::Udp, now).unwrap();
             assert_eq!(stale.contains(Protocol::Udp, &flow), is_over);
-            assert_eq!(stale.is_draining(Protocol::Udp, &flow), !is_over);
+            assert_eq!(stale.needs_short_timeout(&idle), !is_over);
+            assert!(!stale.needs_short_timeout(&pending));
             stale.finish(search, true, 0, now);
         }
         assert!(stale.next_search(start).is_none() && stale.allowed.is_empty());
