@@ -38,7 +38,7 @@ pub(super) fn problem(controller: &Heartbeat) -> Option<Problem> {
         }
         (_, Some(_)) => "no controller is the leader: the last leader has shut down".to_owned(),
         (_, None) => "no controller has run in this cluster yet. If the controller serves a loadBalancerClass, name the class with \
-         --lb-class".to_owned(),
+         --lb-class. A controller outside a pod is detected only if its POD_NAMESPACE variable is set".to_owned(),
     };
     let text = format!(
         "{text}. Until a controller runs, no Service gets a load-balancer IP. Check the Deployment ferrolb-controller"
