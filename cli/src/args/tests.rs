@@ -39,6 +39,18 @@ fn a_namespace_of_the_pools_is_refused_where_a_folder_says_it() {
 }
 
 #[test]
+fn service_cidrs_may_be_separated_by_commas_as_for_the_api_server() {
+    let line = ["ferrolb", "node", "--service-cidr=10.96.0.0/12,fd00::/112"];
+    let matches = Cli::command().try_get_matches_from(line).unwrap();
+    let node = matches.subcommand_matches("node").unwrap();
+    let ranges = node.get_many::<IpNet>("service_cidr").unwrap();
+    assert_eq!(
+        Vec::from_iter(ranges.map(ToString::to_string)),
+        ["10.96.0.0/12", "fd00::/112"]
+    );
+}
+
+#[test]
 fn a_port_of_zero_is_refused() {
     let line = [
         "ferrolb",

@@ -53,7 +53,7 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.17.255.15, ports: [{port: 80}]}
 ";
 
 /// A change of the manifests: what is replaced, by what, and a part of what `explain` then says.
-const IN_MANIFESTS: [(&str, &str, &str); 17] = [
+const IN_MANIFESTS: [(&str, &str, &str); 18] = [
     (
         "{name: web, namespace: default}\nspec: {",
         "{name: web, annotations: {metallb.io/allow-shared-ip: key}}\nspec: {loadBalancerIP: 172.17.255.15, ",
@@ -93,6 +93,11 @@ const IN_MANIFESTS: [(&str, &str, &str); 17] = [
         "type: LoadBalancer,",
         "type: LoadBalancer, loadBalancerClass: example.com/x,",
         "no load balancer of that class",
+    ),
+    (
+        "type: LoadBalancer,",
+        "type: LoadBalancer, loadBalancerClass: ferrolb.io/node-ips,",
+        "list the node's IP in a pool",
     ),
     (
         "type: LoadBalancer,",

@@ -611,6 +611,11 @@ fn a_bad_setting_costs_a_configuration_nothing_else_and_opens_no_node_port() {
     let text = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nmode: ipvs\nclusterCIDR: 10.244.0.0/16,x\nnodePortAddresses: [192.0.2.0]\n\
                 ipvs: {scheduler: wlcc, excludeCIDRs: [office, 203.0.113.0/24], tcpTimeout: 5m, udpTimeout: 5}\nconntrack: {min: -1, maxPerCore: 7}\n";
     let read = read(&text.replace("udpTimeout: 5}", "udpTimeout: '5'}"));
+    let message = read.problems[0].to_string();
+    assert!(
+        message.contains("nor one of `primary`, `localhost` and `all`"),
+        "{message}"
+    );
     let fields = read.problems.iter().map(|p| p.field.as_str());
     assert_eq!(
         fields.collect::<Vec<_>>(),
