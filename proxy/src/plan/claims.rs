@@ -1,6 +1,6 @@
 //! Resolves conflicts between Services that claim the same frontend (IP, port and protocol).
 //!
-//! The strongest kind of address wins: ClusterIP, then load balancer, then node port, then external address. Within a kind the
+//! The address type decides first: ClusterIP, then load-balancer IP or NodePort, then `externalIPs`. At equal rank, the
 //! oldest Service wins: the lower creation time, then the lower uid. Objects from files may have neither. One without a creation
 //! time comes after those that have one. Without creation times, the arrival order counts. The name decides only between
 //! Services that appeared in a directory at the same moment.
@@ -49,9 +49,10 @@ impl Claims {
         let all = self.keys.get(key)?.into_iter();
         let ranked = all.filter_map(|name| {
             let claim = self.services.get(name)?;
-            Some((*claim.keys.get(key)?, age(&claim.service), name))
+            let reach = *claim.keys.get(key)?;
+            Some((reach.rank(), age(&claim.service), name, reach))
         });
-        let (reach, _, name) = ranked.min()?;
+        let (.., name, reach) = ranked.min()?;
         Some((name, reach))
     }
 

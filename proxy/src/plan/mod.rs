@@ -41,7 +41,7 @@ pub type FrontKey = (IpAddr, u16, Protocol);
 /// suspected to have failed.
 pub(crate) const DNS: (u16, Protocol) = (53, Protocol::Udp);
 
-/// The address type of a frontend. If several Services claim the same frontend, the type listed first wins.
+/// The address type of a frontend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     /// A ClusterIP, for clients inside the cluster.
@@ -55,6 +55,16 @@ pub enum Reach {
 }
 
 impl Reach {
+    /// Ranks the Services that claim the same frontend; the lowest rank wins. A load-balancer IP meets a NodePort only on a node IP,
+    /// where any Service may request either, so the two rank equally and the older Service keeps its traffic.
+    fn rank(self) -> u8 {
+        match self {
+            Self::ClusterIp => 0,
+            Self::LoadBalancer | Self::NodePort => 1,
+            Self::External => 2,
+        }
+    }
+
     /// The Service's internal traffic policy for a ClusterIP, and its external traffic policy otherwise.
     pub fn policy(self, service: &Service) -> TrafficPolicy {
         match self {

@@ -78,7 +78,7 @@ impl Cause {
                 holder,
                 reach: theirs,
             } => {
-                let why = if *theirs < reach {
+                let why = if theirs.rank() < reach.rank() {
                     format!("as its {theirs}, which takes precedence over this Service's {reach}")
                 } else {
                     "which was created first".to_owned()

@@ -54,6 +54,9 @@ fn reached(harness: &mut Harness, addr: &str) -> String {
 fn the_stronger_kind_of_address_has_a_key_whatever_names_ages_and_order() {
     for (i, strong) in KINDS.into_iter().enumerate() {
         for weak in KINDS.into_iter().skip(i + 1) {
+            if (strong, weak) == (LoadBalancer, NodePort) {
+                continue;
+            }
             for way in 0..8 {
                 let addr = if [strong, weak].contains(&NodePort) {
                     "A"
@@ -104,6 +107,24 @@ fn the_stronger_kind_of_address_has_a_key_whatever_names_ages_and_order() {
                 assert_eq!(reached(&mut harness, addr), "a1", "{case}");
             }
         }
+    }
+}
+
+#[test]
+fn on_a_node_ip_the_older_of_a_node_port_and_a_load_balancer_port_keeps_its_traffic() {
+    for [older, newer] in [[NodePort, LoadBalancer], [LoadBalancer, NodePort]] {
+        let (mut web, mut app) = (wanting("web", older, "A"), wanting("app", newer, "A"));
+        (web.created, app.created) = (Some(1), Some(2));
+        let mut harness = Harness::on("A");
+        harness.change(served(&web, &["a1"]));
+        harness.change(served(&app, &["a2"]));
+        assert_eq!(reached(&mut harness, "A"), "a1", "{older}");
+        assert!(problems(&harness, "web").is_empty(), "{older}");
+        let [problem] = problems(&harness, "app").try_into().unwrap();
+        let expected = "belongs to Service default/web, which was created first";
+        assert!(problem.message().contains(expected), "{problem}");
+        harness.change(vec![Change::Remove(Kind::Service, web.key.clone())]);
+        assert_eq!(reached(&mut harness, "A"), "a2", "{older}");
     }
 }
 
