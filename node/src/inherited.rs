@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ferrolb_api::backoff::Backoff;
 use ferrolb_api::change::Batch;
-use ferrolb_api::problem::Problem;
+use ferrolb_api::problem::{Consequence, Problem};
 use ferrolb_source::Source;
 use ferrolb_source::cluster::access::refusal;
 use ferrolb_source::proxy_config::{KUBEADM, inherit};
@@ -84,7 +84,8 @@ impl<Src: Source> Source for Inherited<Src> {
 /// Parses the inherited configuration. Unsupported settings were written for kube-proxy, so they are logged but not reported as problems.
 /// `ferrolb check` lists them.
 fn settings(text: &str, flags: Option<&Value>) -> Result<ParsedConfig, Box<Problem>> {
-    let (config, dropped) = inherit(text, flags).map_err(|problem| problem.at(CONFIG_ORIGIN))?;
+    let (config, dropped) = inherit(text, flags)
+        .map_err(|problem| problem.at(CONFIG_ORIGIN).so(Consequence::Defaults))?;
     info!("kube-proxy settings are inherited from {CONFIG_ORIGIN}");
     for problem in dropped {
         warn!("{}", problem.at(CONFIG_ORIGIN));
@@ -153,6 +154,13 @@ mod tests {
             _ => None,
         });
         (config, batch.problems.map_or(0, |all| all.len()))
+    }
+
+    #[test]
+    fn an_invalid_configuration_is_reported_with_what_applies_instead() {
+        let text = "{apiVersion: kubeproxy.config.k8s.io/v1alpha1, kind: KubeProxyConfiguration, nodePortAddresses: [192.0.2.0/33]}";
+        let message = settings(text, None).unwrap_err().message();
+        assert!(message.ends_with("; the defaults are used"), "{message}");
     }
 
     #[test]
