@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ferrolb_api::Family;
+use ferrolb_api::problem::shown;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Node, Service, TrafficPolicy};
 
@@ -37,12 +38,22 @@ pub(super) fn addresses(
     is_opt_in: bool,
 ) -> Result<Vec<IpAddr>, Outcome> {
     let is_up = |node: &&Node| !(node.unready || node.leaving || node.network_unavailable);
-    let mut nodes = Vec::from_iter(state.nodes().filter(is_up));
-    nodes.retain(|node| is_selected(node, service, is_opt_in));
+    let selected = |node: &&Node| is_selected(node, service, is_opt_in);
+    let mut nodes = Vec::from_iter(state.nodes().filter(selected).filter(is_up));
     if nodes.is_empty() {
-        let text = format!(
-            "no ready node is selected for node IPs: check the nodes, and the labels {ENABLE_LABEL} and {POOL_LABEL}"
-        );
+        let text = match node_pool(service) {
+            _ if !is_opt_in || state.nodes().any(|node| selected(&node)) => {
+                "no ready node can serve the Service on its own IPs: check `kubectl get nodes`"
+                    .to_owned()
+            }
+            Some(pool) => format!(
+                "no Node has both {ENABLE_LABEL}=true and {POOL_LABEL}={}: label a Node, or correct the Service's label",
+                shown(pool)
+            ),
+            None => format!(
+                "a Node has the label {ENABLE_LABEL}, but none has the value `true`: set that value, or remove the label from all Nodes"
+            ),
+        };
         return Err(Outcome::new(Reason::NodeNotSelected, "", text));
     }
     if service.external_policy == TrafficPolicy::Local {

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use ferrolb_api::endpoints::EndpointIndex;
 use ferrolb_api::internal::{NODE_IPS_CLASS, NODE_IPS_POOL};
+use ferrolb_api::near::typo_of;
 use ferrolb_api::quote::quoted;
 use ferrolb_api::reason::Reason;
 use ferrolb_api::view::{Service, ServiceType, TargetPort, TrafficPolicy};
@@ -184,6 +185,10 @@ fn other_class_message(view: &Service, without: bool) -> String {
         Some(class) if class == NODE_IPS_CLASS => format!(
             "the class {NODE_IPS_CLASS} needs a Kubernetes cluster, and a ferrolb installation without a class of its own. Otherwise, \
              create the Service without this class, and list the node's IP in a pool"
+        ),
+        Some(class) if typo_of(class, &[NODE_IPS_CLASS]).is_some() => format!(
+            "spec.loadBalancerClass is {}; did you mean {NODE_IPS_CLASS}? The field is immutable, so create the Service again",
+            quoted(class)
         ),
         Some(class) => format!(
             "spec.loadBalancerClass is {}, and no load balancer of that class has assigned an IP. Install that load balancer, or create \

@@ -53,7 +53,7 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.17.255.15, ports: [{port: 80}]}
 ";
 
 /// A change of the manifests: what is replaced, by what, and a part of what `explain` then says.
-const IN_MANIFESTS: [(&str, &str, &str); 18] = [
+const IN_MANIFESTS: [(&str, &str, &str); 19] = [
     (
         "{name: web, namespace: default}\nspec: {",
         "{name: web, annotations: {metallb.io/allow-shared-ip: key}}\nspec: {loadBalancerIP: 172.17.255.15, ",
@@ -98,6 +98,11 @@ const IN_MANIFESTS: [(&str, &str, &str); 18] = [
         "type: LoadBalancer,",
         "type: LoadBalancer, loadBalancerClass: ferrolb.io/node-ips,",
         "list the node's IP in a pool",
+    ),
+    (
+        "type: LoadBalancer,",
+        "type: LoadBalancer, loadBalancerClass: ferrolb.io/node-ip,",
+        "did you mean ferrolb.io/node-ips?",
     ),
     (
         "type: LoadBalancer,",

@@ -105,6 +105,18 @@ async fn node_pools_apply_only_with_enablelb_and_let_services_use_the_same_port(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_mistyped_node_label_is_reported_with_the_expected_value() {
+    let pooled = web("a/2", 81).labelled(&format!("{K3S}/lbpool=x"));
+    let harness = cluster(vec![web("a/1", 80), pooled]).start().await;
+    let mistyped = labels(&format!("{K3S}/enablelb=True"));
+    harness.other(node(1, |node| node.labels = mistyped)).await;
+    let reported = harness.reported().concat();
+    for expected in ["none has the value `true`", "/lbpool=x: label a Node"] {
+        assert!(reported.contains(expected), "{reported}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_owner_without_pods_keeps_its_port_through_an_edit_of_a_rival_and_a_restart() {
     let services = vec![web("a/1", 81), web("a/2", 80).local("app=web")];
     let mut harness = cluster(services).start().await;
