@@ -40,7 +40,12 @@ fn a_namespace_of_the_pools_is_refused_where_a_folder_says_it() {
 
 #[test]
 fn service_cidrs_may_be_separated_by_commas_as_for_the_api_server() {
-    let line = ["ferrolb", "node", "--service-cidr=10.96.0.0/12,fd00::/112"];
+    let line = [
+        "ferrolb",
+        "node",
+        "--state=s",
+        "--service-cidr=10.96.0.0/12,fd00::/112",
+    ];
     let matches = Cli::command().try_get_matches_from(line).unwrap();
     let node = matches.subcommand_matches("node").unwrap();
     let ranges = node.get_many::<IpNet>("service_cidr").unwrap();
