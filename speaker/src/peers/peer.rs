@@ -331,9 +331,11 @@ impl Row {
         }
     }
 
-    /// Whether to ask the other members to ping the node's silent pods. A dead node needs no second opinion.
+    /// Whether to report the node's silent pods, so that the other members ping them. They count a report as a sign of a NetworkPolicy, so
+    /// it requires that the node itself replies.
     pub(super) fn needs_opinion(&self) -> bool {
-        self.pods.is_missed() && (self.member.agent != Agent::Dead || self.lost_probes <= 1)
+        let is_dead = self.member.agent == Agent::Dead && self.lost_probes > 1;
+        self.pods.is_missed() && !self.is_silent && !is_dead
     }
 
     pub(super) fn address(&self) -> IpAddr {

@@ -361,6 +361,21 @@ fn a_policy_that_admits_pings_from_one_node_only_is_no_fault() {
 }
 
 #[test]
+fn a_member_that_cannot_reach_the_pods_node_is_no_evidence_of_a_policy() {
+    const RECEIVES_NOTHING: fn(u8, u8, Target) -> bool =
+        |from, to, target| from != to && (from == 3 || to == 3 && target != Target::Agent);
+    let deaf =
+        |from, to, target| ROUTE_TO_1(from, to, target) || RECEIVES_NOTHING(from, to, target);
+    let partitioned =
+        |from, to, target| ROUTE_TO_1(from, to, target) || matches!((from, to), (1, 3) | (3, 1));
+    for loses in [deaf, partitioned] {
+        let mut cluster = Cluster::new(4, NOTHING);
+        cluster.loses = loses;
+        assert_eq!(cluster.after(1500), Suspect);
+    }
+}
+
+#[test]
 fn an_unrelated_fault_does_not_confirm_the_silence_of_an_old_policy() {
     let mut cluster = Cluster::new(3, NOTHING);
     cluster.loses = |from, to, target| DEFAULT_DENY(from, to, target) && to == 1;
