@@ -8,8 +8,8 @@ use ferrolb_tests::netns::Netns;
 const DIRECT: &str = "ferrolb_direct";
 const FLUSH_GUARD: &str = "ferrolb_flush_guard";
 const HAND_BACK: &str = "ferrolb_hand_back";
-/// The maps of direct forwarding that name the nodes with old connections.
-const FORMER_TARGETS: [&str; 3] = ["ask", "first_node", "next_node"];
+/// The DSR maps that name the nodes with old connections, and the set of the virtual servers that have no such nodes.
+const FORMER_TARGETS: [&str; 4] = ["ask", "first_node", "next_node", "settled"];
 /// The sysctls of docs/host.md are in these folders.
 const SYSCTLS: [&str; 4] = ["ipv4/conf/all", "ipv4/vs", "ipv6/conf/all", "netfilter"];
 

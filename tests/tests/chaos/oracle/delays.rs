@@ -18,6 +18,7 @@ const ROUTER_ARP_PROBING: Millis = 3 * SECOND;
 /// Whether a deliberate delay excuses a new connection from check 1.
 pub(super) fn excuses(oracle: &Oracle<'_>, attempt: &Attempt) -> bool {
     router_may_lose_hung_owner(oracle, attempt)
+        || hung_owner_uses_lost_pod(oracle, attempt)
         || session_waits_for_down(oracle, attempt)
         || follows_readiness(oracle, attempt)
 }
@@ -52,6 +53,19 @@ fn router_may_lose_hung_owner(oracle: &Oracle<'_>, attempt: &Attempt) -> bool {
     nodes
         .filter_map(|node| hung_owner_since(oracle, node, attempt.service, attempt.at))
         .any(|since| attempt.at >= since + probing)
+}
+
+/// The rules of a hung owner stay as they were, so it keeps sending clients to a pod that has failed or is gone.
+fn hung_owner_uses_lost_pod(oracle: &Oracle<'_>, attempt: &Attempt) -> bool {
+    let Attempt { at, service, .. } = *attempt;
+    let world = oracle.timeline.at(at);
+    world.nodes().any(|node| {
+        hung_owner_since(oracle, node, service, at).is_some_and(|since| {
+            let mut programmed = oracle.timeline.at(since).pods_in(Phase::Ready).into_iter();
+            programmed
+                .any(|pod| (!service.is_local || pod.node == node) && !world.reaches(node, pod))
+        })
+    })
 }
 
 /// A client with affinity stays with its pod while the pod's node is Suspect. A steering node cannot tell new clients and new UDP flows
