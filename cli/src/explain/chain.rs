@@ -187,6 +187,9 @@ pub(super) fn explain(
             Some(Stage::Programmed) if stage == Stage::Programmed && kernel.mark == Mark::Fault => {
                 (Mark::Fault, kernel.says.clone())
             }
+            Some(Stage::Address) if stage == Stage::Address => {
+                (Mark::Fault, why_no_address(service, problems))
+            }
             Some(fault) if fault == stage => (Mark::Fault, service.message.clone()),
             // Show the checks after a fault as unknown, unless the fault is only missing endpoints or a denied IP request.
             Some(fault) if fault < stage && fault < Stage::Endpoints => {
@@ -215,6 +218,15 @@ pub(super) fn explain(
             .collect(),
         nodes: Vec::new(),
     }
+}
+
+/// Why a Service has no load-balancer IP. A missing controller comes first: no other fix works without one, and it may be the controller
+/// that should have created the pool.
+fn why_no_address(service: &ServiceStatus, problems: &[Problem]) -> String {
+    let no_controller = problems
+        .iter()
+        .find(|problem| is_reported_as(problem, kinds::NO_CONTROLLER));
+    no_controller.map_or_else(|| service.message.clone(), Problem::message)
 }
 
 /// Whether a request in the Service's spec may have been refused without its status showing that. A pending Service shows only its first

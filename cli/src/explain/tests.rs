@@ -179,6 +179,22 @@ Possibly related problems:
 }
 
 #[test]
+fn a_missing_controller_is_the_fault_only_of_a_service_without_an_ip() {
+    let problems = [Problem::new(
+        Subject::titled("controller"),
+        Cause::reported(ferrolb_api::problem::kinds::NO_CONTROLLER, "start one"),
+    )];
+    let kernel = kernel::of_node("ipvs", &[]);
+    let explained = |service: &ServiceStatus| text(&chain::explain(service, &problems, &kernel));
+    let mut service = service(ServiceState::Refused, Reason::NoPool);
+    let with_ip = explained(&service);
+    assert!(with_ip.contains("FAULT  why, and what"), "{with_ip}");
+    service.addresses = Box::default();
+    let without_ip = explained(&service);
+    assert!(without_ip.contains("FAULT  start one"), "{without_ip}");
+}
+
+#[test]
 fn a_firewall_is_a_fault_and_other_problems_of_the_proxy_are_warnings() {
     let of_proxy =
         |kind: &str| Problem::new(Subject::part(Part::Proxy), Cause::reported(kind, kind));

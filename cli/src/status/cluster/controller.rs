@@ -34,15 +34,20 @@ pub(super) fn problem(controller: &Heartbeat) -> Option<Problem> {
     let text = match (&controller.holder, controller.heard_seconds_ago) {
         _ if controller.is_fresh() => return None,
         (Some(name), Some(ago)) => {
-            format!("{name} last renewed its Lease {ago} s ago, and no other controller has taken over")
+            format!(
+                "{name} last renewed its Lease {ago} s ago, and no other controller has taken over"
+            )
         }
         (_, Some(_)) => "no controller is the leader: the last leader has shut down".to_owned(),
-        (_, None) => "no controller has run in this cluster yet. If the controller serves a loadBalancerClass, name the class with \
-         --lb-class. A controller outside a pod is detected only if its POD_NAMESPACE variable is set".to_owned(),
+        (_, None) => "no controller has run in this cluster yet".to_owned(),
     };
-    let text = format!(
-        "{text}. Until a controller runs, no Service gets a load-balancer IP. Check the Deployment ferrolb-controller"
+    let mut text = format!(
+        "{text}. Until a controller runs, no Service gets a load-balancer IP. Check the Deployment ferrolb-controller and its logs"
     );
+    if controller.heard_seconds_ago.is_none() {
+        text += ". If the controller serves a loadBalancerClass, name the class with --lb-class. A controller outside a pod is detected \
+                 only if its POD_NAMESPACE variable is set";
+    }
     Some(Problem::new(
         Subject::titled("controller"),
         Cause::reported(kinds::NO_CONTROLLER, text),
