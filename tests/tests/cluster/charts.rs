@@ -147,6 +147,10 @@ fn the_charts_pass_lint_and_refuse_values_that_they_do_not_have() {
         ),
         ("roles.proxy=ipvs", "roles/proxy"),
         ("pools.lan={192.0.2.10-50}", "pools"),
+        ("pools.lan={192.0.2.10-192.0.2.500}", "pools"),
+        ("pools.lan={192.0.2/24}", "pools"),
+        ("pools.lan={192.0.2.0/33}", "pools"),
+        ("pools.lan={2001:db8::/129}", "pools"),
         ("pools.LAN={192.0.2.0/28}", "LAN"),
         ("roles.announce=other", "announce"),
     ] {
