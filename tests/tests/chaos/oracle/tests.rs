@@ -270,14 +270,15 @@ fn a_hung_agent_keeps_its_own_vips_for_five_seconds_without_answering_arp() {
 
 #[test]
 fn a_hung_owner_keeps_using_a_pod_that_fails_while_it_holds_the_vip() {
-    let removed = |pod| {
-        run(&[(0, Begin(AgentHangs(1))), (100, RemovePod(pod))])
+    let after = |event| {
+        run(&[(0, Begin(AgentHangs(1))), (100, event)])
             .local()
             .announced_by(1, -100)
     };
-    assert_eq!(removed(PODS[0]).outage(100..7000), PASSES);
-    assert_eq!(removed(PODS[0]).outage(100..7200), [1]);
-    assert_eq!(removed(PODS[1]).outage(100..7000), [1]);
+    assert_eq!(after(RemovePod(PODS[0])).outage(100..7000), PASSES);
+    assert_eq!(after(RemovePod(PODS[0])).outage(100..7200), [1]);
+    // With the Local policy, the owner does not use the remote pod.
+    assert_eq!(after(Begin(NoPodRoutes(1))).outage(100..7000), [1]);
 }
 
 #[test]
