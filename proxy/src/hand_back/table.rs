@@ -96,7 +96,7 @@ impl<S: Socket> HandBackTable<S> {
                 .iter()
                 .map(|lan| (lan.index, lan.name.clone())),
         );
-        if devices != self.devices {
+        if devices != self.devices && !devices.is_empty() {
             self.table
                 .kernel()
                 .set_devices(&devices.values().cloned().collect());
@@ -104,7 +104,7 @@ impl<S: Socket> HandBackTable<S> {
             self.next_write = now;
         }
         let ops = self.desired.renew(&self.neighbours, lans, now);
-        let is_needed = self.desired.needs_table();
+        let is_needed = self.desired.needs_table() || self.has_records();
         if is_needed == self.was_needed && now < self.next_write {
             if !self.is_active() {
                 return;
@@ -126,6 +126,13 @@ impl<S: Socket> HandBackTable<S> {
             };
         self.error = written.err();
         self.was_needed = is_needed;
+    }
+
+    /// Whether a `netdev` table exists. It is never deleted for lack of a VIP owner or a neighbour: both return after a link flap, but its
+    /// connection records would not.
+    fn has_records(&mut self) -> bool {
+        let exists = !self.table.record().elements.is_empty();
+        exists && !self.devices.is_empty() && self.table.kernel().is_netdev()
     }
 
     async fn apply(&mut self, ops: &[Op]) -> Result<(), KernelError> {

@@ -430,19 +430,60 @@ fn nodes_without_dup_hand_back_with_fwd_and_repair_and_remove_their_tables() {
     });
 }
 
-#[test]
-fn an_owner_without_dup_keeps_its_connection_records_during_a_link_flap() {
-    needs!("an_owner_without_dup_keeps_its_connection_records_during_a_link_flap");
+/// Whether a node without `dup` has a slot for the IPv4 VIP, and for the IPv6 VIP.
+fn have_slots(node: &Node) -> [bool; 2] {
+    let rules = node.netns().sh("nft", &["list ruleset netdev"]);
+    [V4, V6].map(|vip| rules.contains(&format!("{} : ", vip.ip())))
+}
+
+/// Opens connections through a node without `dup`, lets `interrupt` leave the VIPs without an owner for a while, and then moves the VIPs.
+fn assert_records_survive(interrupt: impl FnOnce(&mut Site)) {
     let mut site = site(&[0, 0, 1]);
     hide(site.nodes[0].netns(), &[Module::DupIp]);
     start(&mut site);
+    // A slot would keep the table, even for a VIP without an owner.
+    wait::until("the slots of former owners have expired", SOON, || {
+        have_slots(&site.nodes[0]) == [false; 2]
+    });
     let mut flows = open(&site.client.netns);
-    site.nodes[1].set_drained(&site.setup, false).unwrap();
-    site.lan.unplug(&site.nodes[0].host);
-    expect_announced_by(&site, 1);
-    site.nodes[0].set_drained(&site.setup, true).unwrap();
-    site.lan.replug(&site.nodes[0].host);
+    interrupt(&mut site);
+    site.move_to(1);
+    wait::until("the new owner has its slots", SOON, || {
+        have_slots(&site.nodes[0]) == [true; 2]
+    });
     assert_kept(&mut flows);
+}
+
+#[test]
+fn an_owner_without_dup_keeps_its_connection_records_during_a_link_flap() {
+    needs!("an_owner_without_dup_keeps_its_connection_records_during_a_link_flap");
+    assert_records_survive(|site| {
+        site.nodes[1].set_drained(&site.setup, false).unwrap();
+        site.lan.unplug(&site.nodes[0].host);
+        expect_announced_by(site, 1);
+        wait::until("the isolated node has withdrawn", SOON, || {
+            site.nodes[0].agent_log().contains("announces nothing")
+        });
+        site.lan.replug(&site.nodes[0].host);
+    });
+}
+
+#[test]
+fn an_owner_without_dup_keeps_its_connection_records_while_the_vips_are_not_announced() {
+    needs!("an_owner_without_dup_keeps_its_connection_records_while_the_vips_are_not_announced");
+    assert_records_survive(|site| {
+        site.is_on_layer2 = false;
+        site.write();
+        wait::until("the VIPs have left the tables", SOON, || {
+            let rules = site.nodes[0].netns().sh("nft", &["list ruleset netdev"]);
+            [V4, V6]
+                .iter()
+                .all(|vip| !rules.contains(&format!("{{ {} }}", vip.ip())))
+        });
+        site.is_on_layer2 = true;
+        site.write();
+        expect_announced_by(site, 0);
+    });
 }
 
 #[test]

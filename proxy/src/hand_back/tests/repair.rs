@@ -68,6 +68,25 @@ async fn a_restart_keeps_the_owner_in_its_slot() {
 }
 
 #[tokio::test]
+async fn only_a_table_with_connection_records_stays_while_no_vip_has_an_owner() {
+    let with_records = FakeTable::new(rules::ingress::table(Family::V4));
+    for (kernel, stays) in [(kernel(), false), (with_records, true)] {
+        let mut agent = Agent::start(&kernel, "me").await;
+        assert_eq!(kernel.elements().await[rules::ADDRESSES].len(), 1);
+        // The second round is a restarted agent's first.
+        for _ in 0..2 {
+            agent.table.set_owner(ADDRESS, None);
+            agent.round_after(0).await;
+            let listed = kernel.elements().await.remove(rules::ADDRESSES);
+            assert_eq!(listed, stays.then(Default::default));
+            agent.table = HandBackTable::open(Family::V4, kernel.client(), agent.now)
+                .await
+                .unwrap();
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_flushed_replaced_or_edited_table_is_repaired() {
     let (outdated, kernel) = (kernel(), kernel());
     Agent::start(&outdated, "1").await;

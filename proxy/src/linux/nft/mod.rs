@@ -119,6 +119,10 @@ impl<S: Socket> Nft<S> {
         Ok(())
     }
 
+    pub(crate) fn is_netdev(&self) -> bool {
+        self.table.is_netdev()
+    }
+
     /// Sets the interfaces to which the base chains attach, for the next [`Nft::prepare`]. Only a `netdev` table has any.
     pub(crate) fn set_devices(&mut self, devices: &BTreeSet<String>) {
         if !self.table.is_netdev() {
