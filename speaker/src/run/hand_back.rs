@@ -41,6 +41,7 @@ impl HandBackFeed {
     }
 
     /// Sends the current owner of each of these VIPs to hand-back, which forwards existing TCP connections to a VIP's previous owner.
+    /// An unsettled node knows no owners, so it sends only the VIPs that were removed.
     pub(super) fn send_owners(
         &self,
         addresses: impl Iterator<Item = IpAddr>,
@@ -48,7 +49,9 @@ impl HandBackFeed {
         machine: &Machine,
     ) {
         let owner = |address| machine.announcer(&address).map(|claim| claim.node.shared());
-        let news = addresses.map(|address| (address, state.has(address).then(|| owner(address))));
+        let news = addresses
+            .filter(|address| machine.is_settled() || !state.has(*address))
+            .map(|address| (address, state.has(address).then(|| owner(address))));
         self.ends.owners.send(news.collect());
     }
 

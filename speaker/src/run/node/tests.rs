@@ -329,3 +329,15 @@ fn an_address_that_goes_while_a_long_list_is_taken_in_is_not_left_in_the_machine
             .eq(expected)
     );
 }
+
+#[test]
+fn an_unsettled_node_tells_hand_back_only_of_removed_vips() {
+    let (mut node, (ends, task)) = (node(), ferrolb_api::hand_back::channels());
+    node.hand_back = Some(HandBackFeed::new(ends, Duration::ZERO));
+    let (present, removed) = ([172, 17, 0, 1], [172, 17, 0, 2]);
+    let service = load_balancer("web", present);
+    node.state.apply(service, &mut Dirty::default());
+    assert!(node.state.has(present.into()) && !node.ownership.machine().is_settled());
+    node.publish_owners([present, removed].map(IpAddr::from).into_iter());
+    assert_eq!(task.owners.take(), [(removed.into(), None)].into());
+}
