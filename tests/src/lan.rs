@@ -96,11 +96,10 @@ impl Lan {
     /// Lets the bridge forward or discard a host's frames. The link stays up.
     pub fn set_forwarding(&self, host: &Host, forwards: bool) {
         // BR_STATE_FORWARDING and BR_STATE_DISABLED.
-        let state = if forwards { 3 } else { 0 };
-        self.netns.ip(&format!(
-            "link set {} type bridge_slave state {state}\n",
-            host.port
-        ));
+        let state = if forwards { "3" } else { "0" };
+        // `ip link set` would also report a link change, on which the bridge enables the port again.
+        let arguments = ["link", "set", "dev", &host.port, "state", state];
+        self.netns.sh("bridge", &arguments);
     }
 
     /// From now on the bridge answers ARP from its cache, as access points and EVPN leaves do (RFC 9161). It learns from announcements.

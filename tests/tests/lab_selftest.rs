@@ -114,6 +114,23 @@ fn the_client_finds_a_node_by_arp_and_an_unplugged_one_not() {
 }
 
 #[test]
+fn a_bridge_port_that_stops_forwarding_cuts_its_host_off() {
+    need!(
+        "a_bridge_port_that_stops_forwarding_cuts_its_host_off",
+        Need::Root,
+        Need::Tool("arping")
+    );
+    let mut lan = Lan::new();
+    let (host, client) = (lan.plug("host", 11), lan.plug("client", 100));
+    let answers = || !client::arp(&client.netns, host.v4).is_empty();
+    wait::until("the host answers", Duration::from_secs(10), answers);
+    lan.set_forwarding(&host, false);
+    assert!(!answers());
+    lan.set_forwarding(&host, true);
+    wait::until("the host answers again", Duration::from_secs(10), answers);
+}
+
+#[test]
 fn pods_of_two_nodes_reach_each_other_over_tcp_and_udp_in_both_families() {
     need!(
         "pods_of_two_nodes_reach_each_other_over_tcp_and_udp_in_both_families",
