@@ -231,14 +231,16 @@ pub(crate) fn deaths(mut run: Run<'_>) -> Value {
     figures
 }
 
-/// The owner's speaker gets no processor while its kernel goes on, so each move is a false death. A real one follows at the end,
-/// when the members have learnt to wait longer.
+/// The owner's speaker gets no CPU time while its kernel keeps forwarding, so no VIP should move. `warned` counts the agents that
+/// reported the stalls. A node failure follows at the end, when the members have learnt to wait longer.
 pub(crate) fn stalls(mut run: Run<'_>) -> Value {
     let mut figures = run.repeat(|run, n, owner| {
         run.stack.speaker(owner).signal(Signal::SIGSTOP);
         std::thread::sleep(Duration::from_millis(STALLS_MS[n % STALLS_MS.len()]));
         run.stack.speaker(owner).signal(Signal::SIGCONT);
     });
+    let logs = run.stack.nodes().iter().map(|node| node.agent_log());
+    figures["warned"] = json!(logs.filter(|log| log.contains("stalls so often")).count());
     figures["back_after_stalls_ms"] = json!(run.death());
     figures
 }

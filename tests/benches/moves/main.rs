@@ -46,7 +46,7 @@ const ROWS: [Row; 8] = [
     Row { name: "pauses", events: 20, timer_scale: 1.0, proof: "moved", run: events::pauses },
     Row { name: "rollouts", events: 20, timer_scale: 1.0, proof: "moved", run: events::rollouts },
     Row { name: "deaths", events: 3, timer_scale: 0.5, proof: "moved", run: events::deaths },
-    Row { name: "stalls", events: 8, timer_scale: 0.5, proof: "moved", run: events::stalls },
+    Row { name: "stalls", events: 8, timer_scale: 0.5, proof: "warned", run: events::stalls },
     Row { name: "reloads", events: 20, timer_scale: 1.0, proof: "flushed", run: events::reloads },
     Row { name: "mixed", events: 5, timer_scale: 1.0, proof: "moved", run: events::mixed },
 ];
