@@ -3,8 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use ferrolb_tests::client::{Ask, http_text};
-use ferrolb_tests::cluster::start_kube_proxy;
+use ferrolb_tests::cluster::{await_first_sync, start_kube_proxy};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::documents;
 use ferrolb_tests::lan::Lan;
@@ -14,7 +13,6 @@ use ferrolb_tests::node::{AgentSetup, Node, PodLinks, pod_cidr4};
 use ferrolb_tests::paths::TempDir;
 use ferrolb_tests::router::object;
 use ferrolb_tests::settle::settled;
-use ferrolb_tests::wait;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -28,8 +26,6 @@ use crate::wire::{Segment, Wire};
 /// How long the agents run before their status is first polled, which is expensive under emulation, and again after they have settled,
 /// for their path probes.
 const AGENT_PAUSE: Duration = Duration::from_secs(5);
-/// The kube-proxy metric that is nonzero after the first successful sync.
-const LAST_SYNC: &str = r#"kubeproxy_sync_proxy_rules_last_timestamp_seconds{ip_family="IPv4"} "#;
 
 pub(crate) struct Testbed {
     nodes: [Node; 2],
@@ -107,20 +103,7 @@ impl Testbed {
         std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
         let options = ["--feature-gates=WatchListClient=false"];
         let mut process = start_kube_proxy(node, &kubeconfig, folder, mode, &options);
-        wait::until("kube-proxy syncs", Duration::from_secs(10), || {
-            assert!(process.running(), "kube-proxy has exited");
-            let scrape = || {
-                http_text(
-                    (Ipv4Addr::LOCALHOST, 10249).into(),
-                    "/metrics",
-                    Ask::default(),
-                )
-            };
-            let metrics = node.netns().run(scrape).unwrap_or_default();
-            metrics
-                .split_once(LAST_SYNC)
-                .is_some_and(|(_, time)| !time.starts_with('0'))
-        });
+        await_first_sync(node, &mut process, Duration::from_secs(10));
     }
 
     /// Runs both agents until they have settled. Returns each pod's VIPs that the measured node announces.

@@ -1,13 +1,19 @@
 //! The real kube-proxy on a node, with the role that Kubernetes gives it.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::Cluster;
+use crate::client::{Ask, http_text};
 use crate::node::Node;
 use crate::plane::programs::program;
 use crate::process::Process;
+use crate::wait;
 
 const ACCOUNT: &str = "kube-proxy";
+/// The kube-proxy metric that is nonzero after the first successful sync.
+const LAST_SYNC: &str = r#"kubeproxy_sync_proxy_rules_last_timestamp_seconds{ip_family="IPv4"} "#;
 
 impl Cluster {
     /// Creates the service account of kube-proxy, unless it exists.
@@ -79,4 +85,22 @@ pub fn start_kube_proxy(
         &arguments,
         &log,
     )
+}
+
+/// Waits until kube-proxy has finished its first IPv4 sync. In ipvs mode, a Service accepts connections before its SNAT rules exist.
+pub fn await_first_sync(node: &Node, process: &mut Process, within: Duration) {
+    wait::until("kube-proxy syncs", within, || {
+        assert!(process.running(), "kube-proxy has exited");
+        let scrape = || {
+            http_text(
+                (Ipv4Addr::LOCALHOST, 10249).into(),
+                "/metrics",
+                Ask::default(),
+            )
+        };
+        let metrics = node.netns().run(scrape).unwrap_or_default();
+        metrics
+            .split_once(LAST_SYNC)
+            .is_some_and(|(_, time)| !time.starts_with('0'))
+    });
 }

@@ -9,7 +9,7 @@ mod pod;
 mod reports;
 
 pub use self::api::{Api, NAMESPACE};
-pub use self::kube_proxy::start_kube_proxy;
+pub use self::kube_proxy::{await_first_sync, start_kube_proxy};
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use ferrolb_tests::cluster::start_kube_proxy;
+use ferrolb_tests::cluster::{await_first_sync, start_kube_proxy};
 use ferrolb_tests::datapath::Datapath;
 use ferrolb_tests::direct::{SOON, Site};
 use ferrolb_tests::kernel_modules::{self, Module};
@@ -93,6 +93,9 @@ impl<'a> Stack<'a> {
             let (mode, logs) = (Datapath::current().name(), &self.site.setup.folder);
             let start = |node| start_kube_proxy(node, &self.api.proxy_kubeconfig, logs, mode, &[]);
             self.kube_proxies = self.site.nodes.iter().map(start).collect();
+            for (node, proxy) in self.site.nodes.iter().zip(&mut self.kube_proxies) {
+                await_first_sync(node, proxy, SOON);
+            }
         }
         match self.product {
             Product::Ferrolb => self.start_agents(),
