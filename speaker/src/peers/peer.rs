@@ -184,6 +184,20 @@ impl Row {
         }
     }
 
+    /// Records that other members have begun, or ceased, to report the node's pods as silent.
+    pub(super) fn set_reported(&mut self, is_reported: bool) {
+        // No NetworkPolicy applies to a pod's own node, so the age of the local flow does not matter.
+        self.pods.set_reported(is_reported && !self.is_local);
+        self.probe_now();
+    }
+
+    /// Records that the ICMP identifier has changed.
+    pub(super) fn renew_flow(&mut self) {
+        if self.pods.renew_flow() {
+            self.probe_now();
+        }
+    }
+
     /// Records an ICMP echo reply, and returns whether it came from this peer or one of its pods.
     pub(super) fn echo_reply(&mut self, from: IpAddr, now: Duration) -> bool {
         let is_from_pod = self.pods.replied(from);

@@ -22,6 +22,18 @@ pub(super) enum SecondOpinion {
     PodsFailed,
 }
 
+/// The age of the ICMP flow to a node's pods, relative to the other members' report that those pods are silent. A NetworkPolicy passes
+/// flows that are older than the policy, so only a reply on a flow that is newer than the report contradicts the report.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Flow {
+    /// There is no report, or a pod has replied on a newer flow.
+    #[default]
+    Trusted,
+    OlderThanReport,
+    /// The flow is newer than the report, and no pod has replied on it yet.
+    Renewed,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Pods {
     samples: Vec<IpAddr>,
@@ -30,6 +42,7 @@ pub(super) struct Pods {
     has_replied: bool,
     /// How many pings were sent to the node's pods since the last reply, including the ping in flight.
     unanswered: usize,
+    flow: Flow,
     opinion: SecondOpinion,
     confirmed_losses: u8,
 }
@@ -63,6 +76,29 @@ impl Pods {
         }
     }
 
+    /// Records that other members have begun, or ceased, to report the pods as silent.
+    pub(super) fn set_reported(&mut self, is_reported: bool) {
+        self.flow = if is_reported {
+            Flow::OlderThanReport
+        } else {
+            Flow::Trusted
+        };
+    }
+
+    /// Whether the pods reply, but on a flow that is older than the other members' report.
+    pub(super) fn needs_new_flow(&self) -> bool {
+        self.is_reached() && self.flow == Flow::OlderThanReport
+    }
+
+    /// Records that the next ping starts a new flow. Returns whether the other members' report awaits the result of that ping.
+    pub(super) fn renew_flow(&mut self) -> bool {
+        let was_old = self.flow == Flow::OlderThanReport;
+        if was_old {
+            self.flow = Flow::Renewed;
+        }
+        was_old
+    }
+
     /// The pod to ping next.
     pub(super) fn target(&self) -> Option<IpAddr> {
         let index = (self.responder + self.unanswered).checked_rem(self.samples.len())?;
@@ -86,6 +122,9 @@ impl Pods {
         self.has_replied = true;
         self.unanswered = 0;
         self.confirmed_losses = 0;
+        if self.flow == Flow::Renewed {
+            self.flow = Flow::Trusted;
+        }
         true
     }
 
@@ -104,6 +143,11 @@ impl Pods {
 
     pub(super) fn is_reached(&self) -> bool {
         self.has_replied && !self.samples.is_empty() && !self.is_missed()
+    }
+
+    /// Whether the pods' replies contradict another member's report that the pods are silent.
+    pub(super) fn is_reached_on_new_flow(&self) -> bool {
+        self.is_reached() && self.flow == Flow::Trusted
     }
 
     /// Whether a ping is unanswered, but the pods do not count as silent yet.

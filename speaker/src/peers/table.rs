@@ -50,7 +50,6 @@ pub(crate) struct PeerTable {
     /// No probe is sent before this time, because the last step sent as many as it may.
     paused_until: Duration,
     has_changes: bool,
-    needs_new_flow: bool,
 }
 
 impl PeerTable {
@@ -74,7 +73,6 @@ impl PeerTable {
             last_step: Duration::ZERO,
             paused_until: Duration::ZERO,
             has_changes: false,
-            needs_new_flow: false,
         }
     }
 
@@ -134,14 +132,13 @@ impl PeerTable {
     }
 
     fn set_reports(&mut self, reports: &Reports, now: Duration) {
-        let changed = missed(reports) ^ missed(&self.reports);
+        let reported = missed(reports);
+        let changed = reported ^ missed(&self.reports);
         self.reports.clone_from(reports);
         for (name, row) in &mut self.rows {
-            if changed & node_bit(name.as_str()) != 0 {
-                self.needs_new_flow |= *name != self.me
-                    && row.pods().is_reached()
-                    && missed(reports) & node_bit(name.as_str()) != 0;
-                row.probe_now();
+            let bit = node_bit(name.as_str());
+            if changed & bit != 0 {
+                row.set_reported(reported & bit != 0);
             }
             if let Some(boot) = reports.get(name).and_then(|report| report.boot) {
                 row.set_boot(boot, now);
@@ -215,10 +212,14 @@ impl PeerTable {
         true
     }
 
-    /// Whether the pings need a new ICMP identifier, because this node is about to report on pods that another node cannot reach. A
-    /// NetworkPolicy passes flows that are older than the policy, so replies on the old flow prove nothing.
+    /// Whether the pings need a new ICMP identifier, because this node reaches pods on an old flow that another node cannot reach. The
+    /// caller must change the identifier before it sends or receives another ping.
     pub(super) fn take_new_flow(&mut self) -> bool {
-        std::mem::take(&mut self.needs_new_flow)
+        let is_needed = self.rows.values().any(|row| row.pods().needs_new_flow());
+        if is_needed {
+            self.rows.values_mut().for_each(Row::renew_flow);
+        }
+        is_needed
     }
 
     /// Whether to probe the hosts on the LAN now. When all members are silent, only those hosts can show that this node is connected.
@@ -277,7 +278,9 @@ impl PeerTable {
         let ambiguous = bits(|row| row.pods().is_missed()) | node_bit(self.me.as_str());
         PodReport {
             missed: bits(Row::needs_opinion),
-            reached: bits(|row| row.pods().is_reached()) & !ambiguous & missed(&self.reports),
+            reached: bits(|row| row.pods().is_reached_on_new_flow())
+                & !ambiguous
+                & missed(&self.reports),
             misses_own: own.is_some_and(|row| row.pods().is_missed() && row.pods().has_replied()),
         }
     }

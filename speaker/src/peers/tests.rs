@@ -21,7 +21,7 @@ struct Cluster {
     members: BTreeMap<NodeName, Member>,
     /// Whether a ping from one node to a target on another is lost.
     loses: fn(u8, u8, Target) -> bool,
-    /// The nodes whose pings belong to a flow that is older than the filter, and are never lost.
+    /// The nodes whose pings belong to a flow that is older than the filter, and are lost only if the link fails.
     established: Vec<u8>,
     can_send: bool,
     has_gateway: bool,
@@ -121,7 +121,8 @@ impl Cluster {
                     } else {
                         Target::Pod
                     };
-                    if !loses(me, to, target) || self.established.contains(&me) {
+                    let passes = self.established.contains(&me) && !loses(me, to, Target::Kernel);
+                    if passes || !loses(me, to, target) {
                         table.record(Input::EchoReply(ip), now);
                     }
                 }
@@ -262,6 +263,20 @@ fn pings_that_are_older_than_a_network_policy_are_no_second_source() {
     cluster.established = vec![1, 2];
     cluster.loses = DEFAULT_DENY;
     cluster.stays(Up, 10_000);
+}
+
+#[test]
+fn old_pings_that_resume_after_a_link_flap_are_no_second_source() {
+    for millis in (100..=2000).step_by(100) {
+        let mut cluster = Cluster::new(3, NOTHING);
+        cluster.established = vec![0, 1, 2];
+        cluster.loses = |from, to, target| {
+            DEFAULT_DENY(from, to, target) || matches!((from, to), (1, 2) | (2, 1))
+        };
+        cluster.stays(Up, millis);
+        cluster.loses = DEFAULT_DENY;
+        cluster.stays(Up, 10_000);
+    }
 }
 
 #[test]
