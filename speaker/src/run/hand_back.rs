@@ -13,9 +13,10 @@ use crate::state::State;
 #[derive(Debug)]
 pub(super) struct HandBackFeed {
     ends: SpeakerEnds,
-    /// How long a starting node, once it knows the VIP owners, waits for the rules that forward TCP connections to a VIP's previous owner.
+    /// How long a starting node waits for the rules that forward TCP connections to a VIP's previous owner.
     max_wait: Duration,
-    settled_at: Option<Duration>,
+    /// When hand-back first had the VIP owners and neighbours that it needs to write its rules. `max_wait` counts from then.
+    informed_at: Option<Duration>,
     is_awaited: bool,
 }
 
@@ -24,7 +25,7 @@ impl HandBackFeed {
         Self {
             ends,
             max_wait,
-            settled_at: None,
+            informed_at: None,
             is_awaited: true,
         }
     }
@@ -74,12 +75,35 @@ impl HandBackFeed {
         }
         self.is_awaited = self.report() == Report::Starting;
         if machine.is_settled() {
-            let is_in_time = now < *self.settled_at.get_or_insert(now) + self.max_wait;
             let others_own_any = machine
                 .owners()
                 .any(|(_, claim)| claim.node != *machine.me());
-            self.is_awaited &= is_in_time && others_own_any;
+            self.is_awaited &= !self.is_overdue(now) && others_own_any;
         }
         !self.is_awaited
+    }
+
+    /// Whether hand-back has had `max_wait` to write its rules.
+    fn is_overdue(&mut self, now: Duration) -> bool {
+        let is_informed = self.ends.view.borrow().is_some();
+        is_informed && now >= *self.informed_at.get_or_insert(now) + self.max_wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_startup_timeout_begins_when_hand_back_has_the_neighbours() {
+        let (ends, _task) = ferrolb_api::hand_back::channels();
+        let at = Duration::from_millis;
+        let mut feed = HandBackFeed::new(ends, at(500));
+        assert!(!feed.is_overdue(at(0)));
+        assert!(!feed.is_overdue(at(550)));
+        feed.send_view(Some(&Arc::default()));
+        assert!(!feed.is_overdue(at(550)));
+        assert!(!feed.is_overdue(at(1049)));
+        assert!(feed.is_overdue(at(1050)));
     }
 }

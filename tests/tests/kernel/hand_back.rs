@@ -168,6 +168,29 @@ fn nftables_only_connections_outlast_five_owners_restarts_and_the_way_back() {
 }
 
 #[test]
+fn connections_survive_a_move_to_a_rebooted_node_while_a_third_agent_is_stopped() {
+    needs!("connections_survive_a_move_to_a_rebooted_node_while_a_third_agent_is_stopped");
+    let mut site = site(&[1, 0, 0]);
+    start(&mut site);
+    let mut flows = open(&site.client.netns);
+    site.nodes[1].set_drained(&site.setup, false).unwrap();
+    stop(&mut site.nodes[1]);
+    site.nodes[1]
+        .netns()
+        .nft("delete table ip ferrolb_hand_back\ndelete table ip6 ferrolb_hand_back");
+    stop(&mut site.nodes[2]);
+    // The owner hands over its VIPs as soon as another node can take them.
+    let said = drain(&site, 0, &["--timeout=1"]).unwrap_err();
+    assert!(said.contains("still announces VIPs"), "{said}");
+
+    site.nodes[1].start_agent(&site.setup);
+    wait::until("the rebooted node has the VIPs", SOON, || {
+        [V4, V6].map(|vip| site.announcer(vip)) == [1; 2]
+    });
+    assert_kept(&mut flows);
+}
+
+#[test]
 fn a_pause_of_the_owner_costs_nothing_and_its_death_a_reset() {
     needs!("a_pause_of_the_owner_costs_nothing_and_its_death_a_reset");
     let mut site = site(&[0, 0, 1]);

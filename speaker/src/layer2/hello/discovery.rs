@@ -146,9 +146,12 @@ impl Discovery {
 
     /// Whether the interface reports of all live members have been applied.
     pub(super) fn is_complete(&self, waited: Duration) -> bool {
-        // A lost interface report is resent within one hello interval.
-        let is_late = waited > self.interval + self.interval / 10;
-        !self.is_stale && self.database.is_complete(is_late)
+        !self.is_stale && self.database.is_complete(self.is_late(waited))
+    }
+
+    /// Whether every running agent has had time to send its interface report. A lost report is resent within one hello interval.
+    pub(super) fn is_late(&self, waited: Duration) -> bool {
+        waited > self.interval + self.interval / 10
     }
 
     pub(super) fn lans(&self) -> Lans {

@@ -98,20 +98,22 @@ impl Hellos {
         self.discovery.set_steering(steering);
     }
 
-    /// Recomputes the layer-2 paths to other nodes, and returns true on a change. The first result waits for all nodes' interface reports:
-    /// omitting a node after a restart would reset the connections that are forwarded to it.
+    /// Recomputes the layer-2 paths to other nodes, and returns true if [`Hellos::lans`] changed. After a restart, direct forwarding waits
+    /// for all nodes' interface reports, because omitting a node would reset the connections that are forwarded to it. Hand-back keeps the
+    /// neighbours in its existing table, so it waits only for running agents.
     pub(in crate::layer2) fn renew_lans(&mut self, now: Duration) -> bool {
         let waited = now.saturating_sub(*self.lans_wanted_since.get_or_insert(now));
-        if self.lans.is_none() && !self.discovery.is_complete(waited) {
+        let is_complete = self.lans.is_some() || self.discovery.is_complete(waited);
+        if !is_complete && !self.discovery.is_late(waited) {
             return false;
         }
-        let lans = self.discovery.lans();
-        let is_news = self.lans.as_deref() != Some(&lans);
+        let lans = Arc::new(self.discovery.lans());
+        let is_news = is_complete && self.lans.as_ref() != Some(&lans);
         if is_news {
-            self.lans = Some(lans.into());
+            self.lans = Some(lans.clone());
         }
         let mut view = hand_back::View::default();
-        view.lans = self.lans.clone().unwrap_or_default();
+        view.lans = self.lans.clone().unwrap_or(lans);
         view.neighbours = neighbours(self.discovery.database());
         if self.hand_back_view.as_deref() != Some(&view) {
             self.hand_back_view = Some(view.into());
@@ -137,8 +139,8 @@ impl Hellos {
         self.discovery.database().reports()
     }
 
-    /// The other members' interfaces and their state for hand-back (forwarding TCP connections to a VIP's previous owner). Renewed together
-    /// with [`Hellos::lans`].
+    /// The other members' interfaces and their state for hand-back (forwarding TCP connections to a VIP's previous owner). `None` until
+    /// the running agents have had time to report their interfaces.
     pub(in crate::layer2) fn hand_back_view(&self) -> Option<&Arc<hand_back::View>> {
         self.hand_back_view.as_ref()
     }
