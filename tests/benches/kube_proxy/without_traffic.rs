@@ -23,6 +23,10 @@ pub(crate) fn without_proxy(cluster: &mut Cluster, services: usize) {
     let mut times = [(); STARTS].map(|()| start(node, &setup, "lists are complete"));
     let idle = idle(node.agent().unwrap().pid(), idle_time(services));
     node.drop_agent();
+    // If all Leases said `--proxy none`, the next agent would wait for another proxy instead of taking the role.
+    let lease = format!("lease/{}", node.name);
+    let plane = &cluster.api().plane;
+    plane.kubectl(&["-nferrolb-system", "delete", &lease]);
     times.sort_by(f64::total_cmp);
     let listed = times[STARTS / 2];
     println!(
