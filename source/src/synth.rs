@@ -147,7 +147,7 @@ impl Synth {
         dirty: &mut BTreeSet<ObjectKey>,
         pods: &mut BTreeMap<String, Vec<Arc<Pod>>>,
     ) {
-        let mut touch = |pod: Arc<Pod>| {
+        let mut mark_changed = |pod: Arc<Pod>| {
             let namespace = pod.key.namespace().to_owned();
             pods.entry(namespace).or_default().push(pod);
         };
@@ -163,10 +163,12 @@ impl Synth {
             }
             Change::Upsert(Object::Pod(pod)) => {
                 let old = self.pods.insert(pod.key.clone(), Arc::clone(pod));
-                old.into_iter().for_each(&mut touch);
-                touch(Arc::clone(pod));
+                old.into_iter().for_each(&mut mark_changed);
+                mark_changed(Arc::clone(pod));
             }
-            Change::Remove(Kind::Pod, key) => self.pods.remove(key).into_iter().for_each(touch),
+            Change::Remove(Kind::Pod, key) => {
+                self.pods.remove(key).into_iter().for_each(mark_changed)
+            }
             Change::Upsert(Object::EndpointSlice(slice)) => {
                 self.disown(&slice.key, dirty);
                 let owner = slice.service.clone();

@@ -51,7 +51,7 @@ pub fn legacy_pool(cluster: &Cluster) -> Seen {
             }
         }
     }
-    Ok("pool \"default\" gives every address, no node reports a problem".to_owned())
+    Ok("pool \"default\" supplies every VIP, and no node reports a problem".to_owned())
 }
 
 /// The EXTERNAL-IP of one Service, as every node shows it.
@@ -94,7 +94,7 @@ pub fn serving(cluster: &Cluster) -> Seen {
             || cluster.cluster_ip(node, "default", "web-svc-cip"),
         )?;
     }
-    Ok("each address has one announcer".to_owned())
+    Ok("each VIP has one announcer".to_owned())
 }
 
 /// web-svc-cip.yaml: curl of the ClusterIP from a node.
@@ -236,7 +236,7 @@ pub fn dns_lookup(cluster: &Cluster, tcp: bool) -> Seen {
     }
 }
 
-/// nginx-lb.yaml: the ingress answers on 80 or 443, and its access log shows the client's own address.
+/// nginx-lb.yaml: the ingress answers on 80 or 443, and its access log shows the client source IP.
 pub fn ingress(cluster: &Cluster, https: bool) -> Seen {
     let (url, port) = if https {
         (format!("https://{INGRESS}/"), 8443)

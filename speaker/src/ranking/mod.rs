@@ -3,7 +3,7 @@
 //! From the most important to the least, a node is better if it:
 //!
 //! 1. reaches the endpoints;
-//! 2. has a ready endpoint under the policy Local and not only terminating ones, and on layer 2 has not lost a LAN of the VIP;
+//! 2. has a ready, non-terminating endpoint (for `externalTrafficPolicy: Local`), and on layer 2 has not lost a LAN of the VIP;
 //! 3. is not being drained, which [`Rank`] adds, and on layer 2 is not cordoned;
 //! 4. serves more of the Services that share the address;
 //! 5. on layer 2, is preferred by the advertisements (`spec.preferredNodeSelectors`). As in MetalLB, the weights of all matching

@@ -66,10 +66,10 @@ pub(super) fn show(report: &mut Report, cluster: &Cluster) {
             .then(|| "60 of 60 are answered".to_owned())
             .ok_or(format!("only through {all:?}"))
     });
-    report.check("requests from behind the router pass all nodes", spread);
+    report.check("requests from behind the router reach all nodes", spread);
     cluster.manifests.remove(FILE);
     report.check(
-        "the route goes with its objects",
+        "deleting the BGP objects withdraws the route",
         router.routed(&address, &[]).map(|()| FILE.to_owned()),
     );
 }

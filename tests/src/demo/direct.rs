@@ -14,13 +14,13 @@ pub(super) fn show(report: &mut Report, cluster: &Cluster) {
     report.title("Direct forwarding");
     let on = turn_on(cluster);
     if !report.check(
-        "nginx-lb.yaml with the policy Cluster and ferrolb.io/forwarding: direct",
+        "nginx-lb.yaml with externalTrafficPolicy: Cluster and ferrolb.io/forwarding: direct",
         on,
     ) {
         return;
     }
     report.check(
-        "through a node without nginx, the access log has the client's own address",
+        "through a node without nginx, the access log shows the client source IP",
         through_old_node(cluster),
     );
 }

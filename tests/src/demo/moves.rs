@@ -20,7 +20,7 @@ pub(super) const NEW_NODES: [&str; 2] = ["node-1", "node-2"];
 /// Returns whether all checks passed. It ends at the first that fails.
 pub(super) fn show(report: &mut Report, cluster: &mut Cluster) -> bool {
     report.title("An update of the ingress and a drain, during a download");
-    let begins = format!("a download from {OLD_POD} begins, under the policy Local");
+    let begins = format!("a download from {OLD_POD} begins, with externalTrafficPolicy: Local");
     let mut download = match Download::start(&cluster.client.netns) {
         Ok(download) => download,
         Err(error) => return report.check(&begins, Err(error.to_string())),
@@ -30,10 +30,10 @@ pub(super) fn show(report: &mut Report, cluster: &mut Cluster) -> bool {
             "two new pods are ready, and the old one terminates",
             update(cluster),
         )
-        && report.check("the download goes on", download.read_part())
+        && report.check("the download continues", download.read_part())
         && report.check("ferrolb drain", drain(cluster))
         && report.check("the download is complete", download.finish())
-        && report.check("the old pod ends, and a new one answers", tidy_up(cluster))
+        && report.check("the old pod exits, and a new one answers", tidy_up(cluster))
 }
 
 fn update(cluster: &mut Cluster) -> Result<String, String> {

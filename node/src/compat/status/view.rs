@@ -133,7 +133,7 @@ pub struct LossStatus {
     pub message: String,
 }
 
-/// What `status` shows about a cluster, according to its API.
+/// The cluster-wide output of `status`, read from the API server.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
