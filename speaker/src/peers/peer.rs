@@ -184,7 +184,7 @@ impl Row {
         }
     }
 
-    /// Records that other members have begun, or ceased, to report the node's pods as silent.
+    /// Records that other members have started or stopped reporting the node's pods as silent.
     pub(super) fn set_reported(&mut self, is_reported: bool) {
         // No NetworkPolicy applies to a pod's own node, so the age of the local flow does not matter.
         self.pods.set_reported(is_reported && !self.is_local);

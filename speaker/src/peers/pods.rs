@@ -76,7 +76,7 @@ impl Pods {
         }
     }
 
-    /// Records that other members have begun, or ceased, to report the pods as silent.
+    /// Records that other members have started or stopped reporting the pods as silent.
     pub(super) fn set_reported(&mut self, is_reported: bool) {
         self.flow = if is_reported {
             Flow::OlderThanReport
